@@ -134,7 +134,7 @@ class BuiltInFramework(Framework):
     def request_demand(
         self, demands: Iterable[Demand], kept_rooms: Iterable[KeptRoom] = (), identities: Identities | None = None
     ) -> None:
-        """Also declare the rooms of copies that are down, and the copies' identities. Only a submitted service can."""
+        """Also declare the capacity of copies that are down, and the copies' identities. Only a submitted service can."""
         self._driving().request_demand(tuple(demands), tuple(kept_rooms), identities)
 
     def post_beyond_limit(self, value: Any) -> None:

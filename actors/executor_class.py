@@ -105,7 +105,7 @@ class ExecutorClass(ABC):
 
         limit_ms = milliseconds_of("time_limit", time_limit)
         alone = Demand(role, each, count, constraints=tuple(constraints), time_limit_ms=limit_ms)
-        # Room is gathered for a task with a new executor. The spare demand also brings the smaller offers that are
+        # Capacity is gathered for a task with a new executor. The spare demand also brings the smaller offers that are
         # enough where the executor runs.
         return [replace(alone, shape=each + self._pattern.resources), replace(alone, spare=count)]
 

@@ -80,7 +80,7 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Limit on waiting and running batches per client key. The limit does not apply to the cluster key."""
     max_registry_bytes_per_principal: int = 96 << 20
     """Limit on the size of one client key's framework records in the registry. Records of removed frameworks are
-    deleted to make room."""
+    deleted to make space."""
     max_tasks_per_principal: int = 200_000
     """Limit on the tasks of one client key's frameworks. At the limit they get no offers, and launches are DROPPED. 0:
     no limit."""
@@ -208,7 +208,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """Limit on tasks that wait for one executor to register; further ones are DROPPED."""
     disk_low_bytes: int = 1 << 30
     """Minimum free space on the work directory's file system (on a small file system, a twentieth of its size). With
-    less free space, an agent accepts no tasks and makes room: caches go first, then old sandboxes, and last unfetched
+    less free space, an agent accepts no tasks and makes space: caches go first, then old sandboxes, and last unfetched
     results or running tasks. The condition clears at twice this value."""
     health_check_interval_ms: int = 60_000
     """The pause between two runs of the program `health_check`."""

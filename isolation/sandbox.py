@@ -262,7 +262,7 @@ def _of_stream(sandbox: str, name: str, offset_bytes: int, length_bytes: int) ->
 
 class FileSandbox:
     """Manages `<work_dir>/sandboxes`. `is_live` returns whether a container is in use, and must be thread-safe.
-    `caches` are shrunk on a thread when room is needed, in their order."""
+    `caches` are shrunk on a thread when space is needed, in their order."""
 
     def __init__(
         self, work_dir: Path, is_live: Callable[[ContainerId], bool], caches: Sequence[ShrinkCache] = ()
@@ -302,7 +302,7 @@ class FileSandbox:
             self._threads.run(partial(self._find_removals, message), reply, "removals")
         elif isinstance(message, MakeRoom):
             self._collector.hurry.set()
-            self._threads.run(partial(self._collector.make_room, message), partial(self._report, [sender]))
+            self._threads.run(partial(self._collector.make_space, message), partial(self._report, [sender]))
 
     def close(self) -> None:
         """Stop deleting after the current file."""

@@ -4,7 +4,7 @@ A transfer consists of requests, each of which carries a piece or asks for one, 
 sends the requests and reads the clock. The rules:
 
 1. All transfers with a peer share one **window**. A transfer may always have one request open, so that none starves,
-   and further ones while the window has room.
+   and further ones while the window has space.
 2. The window is what the link delivers in its shortest round trip plus QUEUE_S. So a long link stays full, and on a
    narrow link a ping or a keystroke waits about QUEUE_S behind the data. As in TCP's BBR, each answer is a measurement:
    the bytes that were delivered while its request was open.
@@ -95,7 +95,7 @@ class Flow:
         share_bytes = self.window_bytes // PIECES_PER_WINDOW
         return max(MIN_PIECE_BYTES, min(PIECE_BYTES, share_bytes - share_bytes % MIN_PIECE_BYTES))
 
-    def has_room(self, ahead_bytes: int) -> bool:
+    def has_space(self, ahead_bytes: int) -> bool:
         """Whether a transfer may send a request. `ahead_bytes` are its pieces that are open, or answered and not used
         yet; counting those bounds the memory of a slow reader."""
         return not ahead_bytes or max(ahead_bytes, self.open_bytes) < self.window_bytes
@@ -210,7 +210,7 @@ class Download:
 
         requests = []
         offset = self.offset_bytes
-        while offset < self._end_bytes and flow.has_room(offset - self.offset_bytes):
+        while offset < self._end_bytes and flow.has_space(offset - self.offset_bytes):
             is_repeat = offset in self.sizes_bytes
             if not is_repeat:  # a repeat has the same range, so that a late answer still fits
                 self.sizes_bytes[offset] = min(self._piece_bytes or flow.piece_bytes, self._end_bytes - offset)
@@ -240,6 +240,6 @@ class Download:
         return pieces
 
     def close(self) -> None:
-        """Give the room of the open requests back to the flow."""
+        """Give the space of the open requests back to the flow."""
         for offset in self.sizes_bytes:
             self._flow.cancel((self, offset))

@@ -13,14 +13,14 @@ MAX_ACCEPT_BYTES = 8 << 20
 adds data for the agent to the tasks."""
 
 MAX_TASKS_BYTES = MAX_ACCEPT_BYTES - (64 << 10)
-"""Size limit of all tasks in one `Accept`; leaves room for the ids of the offers and the framework."""
+"""Size limit of all tasks in one `Accept`; leaves space for the ids of the offers and the framework."""
 
 MAX_TASKS_PER_ACCEPT = 1_000
 """Limit on tasks per `Accept` of the built-in frameworks; the remaining resources are offered again shortly. The master
 accepts more, in portions: see actors/master_parts/launches.py."""
 
 MAX_ORDER_BYTES = (16 << 20) - (64 << 10)
-"""Size limit of all other messages; leaves room for the envelope and for data that the master adds."""
+"""Size limit of all other messages; leaves space for the envelope and for data that the master adds."""
 
 _encoder = msgspec.msgpack.Encoder()
 

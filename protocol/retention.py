@@ -1,6 +1,6 @@
 """What an agent deletes, and when. Pure: the real port `sandbox` and the simulator's both decide here.
 
-A sandbox stays for `gc_delay` after its task has ended. Only a lack of room ends that time early, in this order:
+A sandbox stays for `gc_delay` after its task has ended. Only a lack of space ends that time early, in this order:
 
 1. Caches lose what nothing uses, because that can be fetched or built again.
 2. The sandboxes of ended tasks go, oldest first, if they hold a noticeable part of what is missing.
@@ -8,7 +8,7 @@ A sandbox stays for `gc_delay` after its task has ended. Only a lack of room end
    it is noticeably above its disk request. If either would help, the side that holds more gives way, so one runaway
    task cannot wipe out everybody's results.
 
-A busy host must not live at the brim, where one large checkpoint fails before room is made. So the first two steps also
+A busy host must not live at the brim, where one large checkpoint fails before space is made. So the first two steps also
 keep some **headroom** free, but only with sandboxes of HEADROOM_MIN_AGE_S.
 """
 
@@ -22,7 +22,7 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import MakeRoom
 
 MIN_FREED_SHARE = 10
-"""A part of the missing room is noticeable if it is at least one in this many."""
+"""A part of the missing space is noticeable if it is at least one in this many."""
 HEADROOM_SHARE = 10
 """The headroom is one in this many bytes of the disk (Mesos: --gc_disk_headroom)."""
 HEADROOM_MIN_AGE_S = 24 * 3_600
@@ -36,16 +36,16 @@ class Action(enum.Enum):
 
 
 class Decision(NamedTuple):
-    """The next step against a lack of room, and the containers that the step concerns."""
+    """The next step against a lack of space, and the containers that the step concerns."""
 
     action: Action
     containers: tuple[ContainerId, ...] = ()
 
 
-def wanted_room(order: MakeRoom, free: int) -> int:
+def wanted_space(order: MakeRoom, free: int) -> int:
     """Return how much shall be free after the order, in the order's unit.
 
-    A failed launch cannot say how much it needs, only that `free` was too little. So each failure doubles the room.
+    A failed launch cannot say how much it needs, only that `free` was too little. So each failure doubles the space.
     """
     return min(order.wanted, 2 * free) if order.is_for_launch else order.wanted
 

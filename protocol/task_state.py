@@ -135,7 +135,7 @@ class Reason(enum.StrEnum):
     RESOURCES_UNKNOWN = "RESOURCES_UNKNOWN"
     """A reason of Mesos that this cluster never gives."""
     STORAGE_FULL = "STORAGE_FULL"
-    """The agent's disk had no room to start the task."""
+    """The agent's disk had no space to start the task."""
     TASK_GROUP_INVALID = "TASK_GROUP_INVALID"
     """Its task group is invalid; the message says why."""
     TASK_INVALID = "TASK_INVALID"

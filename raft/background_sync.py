@@ -86,7 +86,7 @@ class BackgroundSyncPort(RegistryPort):
     def _settle(self) -> None:
         if self._wait is not None:
             return
-        is_usual = not (self._closed or self.room.blocked_since_us or self.replica.members.unsaved)
+        is_usual = not (self._closed or self.disk_status.blocked_since_us or self.replica.members.unsaved)
         is_slow = self._last_sync_us >= SLOW_SYNC_US
         if not (is_usual and self.replica.journal.dirty and is_slow) or self._needs_exact_time():
             super()._settle()
@@ -99,7 +99,7 @@ class BackgroundSyncPort(RegistryPort):
     def _needs_exact_time(self) -> bool:
         """Whether the next sync could make this disk count as slow. On a thread its time would include the wait for
         Python's lock, and so a busy leader would seem to have a slow disk."""
-        return self._last_sync_us >= slow_disks.SLOW_US and self.room.syncs.is_due(self._now_s())
+        return self._last_sync_us >= slow_disks.SLOW_US and self.disk_status.syncs.is_due(self._now_s())
 
     def _resume(self, number: int) -> None:
         """Wait for the sync with this number, finish its turn, and handle what came meanwhile."""

@@ -75,15 +75,15 @@ class Files(Protocol):
 
 class DirectoryFiles:
     """A real directory, created if missing and held by a lock file. Opening syncs its content, because a killed process
-    may have left data only in the page cache. `make_room` is called when the disk is full, and returns whether it freed
+    may have left data only in the page cache. `make_space` is called when the disk is full, and returns whether it freed
     space.
 
     Raises DiskFull if there is no space, StorageError if it cannot be opened or is locked (naming the holder).
     """
 
-    def __init__(self, path: Path, make_room: Callable[[], bool] = lambda: False) -> None:
+    def __init__(self, path: Path, make_space: Callable[[], bool] = lambda: False) -> None:
         self.path = path
-        self._make_room = make_room
+        self._make_space = make_space
         #: name -> descriptor, most recently used last
         self._open: dict[str, int] = {}
         #: name -> last durable size, for files with unsynced appends
@@ -150,7 +150,7 @@ class DirectoryFiles:
                 os.close(self._open.pop(name))
         except OSError as error:
             if error.errno in FULL and self._discard_unsynced():
-                self._make_room()  # for the retry, which starts by appending again
+                self._make_space()  # for the retry, which starts by appending again
                 raise DiskFull(error_text(str(self.path), "cannot be written", error)) from error
             self._fail("", error)
 
@@ -201,7 +201,7 @@ class DirectoryFiles:
             change()
         except OSError as error:
             if undone and error.errno in REFUSED:
-                if self._make_room():
+                if self._make_space():
                     self._attempt(name, change, undone)
                     return
                 raise DiskFull(error_text(str(self.path / name), "cannot be written", error)) from error

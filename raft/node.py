@@ -66,7 +66,7 @@ from mesos_actor.raft.operator_requests import NOBODY
 from mesos_actor.raft.progress import MasterConditions
 from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.replica import Replica
-from mesos_actor.raft.room import RETRY_US, DiskStatus
+from mesos_actor.raft.disk_status import RETRY_US, DiskStatus
 from mesos_actor.raft.rules.command_rules import entry_error
 from mesos_actor.raft.slow_disks import SlowDisks
 from mesos_actor.raft.snapshot import SnapshotStore
@@ -226,7 +226,7 @@ class RegistryPort:
         self.on_principals: Callable[[Mapping[bytes, Principal]], None] = lambda _: None
         """Gets the registry's live table of public keys when that is a new one, or has lost a key; on a follower too.
         Set it before `start`."""
-        self.room = DiskStatus(lambda: self._outlet.now_us())
+        self.disk_status = DiskStatus(lambda: self._outlet.now_us())
 
     # -- the port -----------------------------------------------------------------------------------------------------
 
@@ -261,7 +261,7 @@ class RegistryPort:
             self._files.close()
             raise
         self.replica.observe = self._observe
-        self.slow_disks = SlowDisks(self.replica, self.room.syncs, outlet.node.removeprefix("tcp://"))
+        self.slow_disks = SlowDisks(self.replica, self.disk_status.syncs, outlet.node.removeprefix("tcp://"))
         if self.connect is not None:
             self.replica.may_be_up = HostProbes(self.connect, outlet).may_be_up
         if self.begin_copy_check is not None:
@@ -321,7 +321,7 @@ class RegistryPort:
             name = _member_at(sender)
             if name is None or name == self.replica.name:
                 self._refuse_stranger(sender, principal, message)
-            elif not self.room.blocked_since_us:  # otherwise we could not persist it; the peer will resend
+            elif not self.disk_status.blocked_since_us:  # otherwise we could not persist it; the peer will resend
                 if type(message) is Appended and name in self.replica.members.others:
                     self._conditions.disk_problems[name] = message.disk_problem
                 self.replica.receive(name, message, self._now_s())
@@ -334,7 +334,7 @@ class RegistryPort:
         elif isinstance(message, Propose):
             self._on_propose(sender, message)
         elif isinstance(message, DiskSpace | ReportCondition):
-            self.room.on_disk(message, self.replica, self._log)
+            self.disk_status.on_disk(message, self.replica, self._log)
         else:
             self._log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
@@ -354,7 +354,7 @@ class RegistryPort:
             self._on_error(error)
 
     def _flush(self) -> None:
-        if self.room.blocked_since_us:
+        if self.disk_status.blocked_since_us:
             return
         self.replica.leadership.flush()
         if not self.replica.journal.dirty:
@@ -392,7 +392,7 @@ class RegistryPort:
         self._outlet.call_later(delay_us, self._settle)
 
     def _guarded(self, step: Callable[[], object]) -> bool:
-        """Run a step of the replica, and return whether the disk had room for it."""
+        """Run a step of the replica, and return whether the disk had space for it."""
         try:
             step()
         except Exception as error:  # noqa: BLE001 (see `_on_error`)
@@ -401,10 +401,10 @@ class RegistryPort:
         return True
 
     def _on_error(self, error: Exception) -> None:
-        """Wait for room if the disk is full, and raise any other error again. A bug is fatal, like a bad disk: a
+        """Wait for space if the disk is full, and raise any other error again. A bug is fatal, like a bad disk: a
         half-updated replica must stop, and a restart trusts only the disk."""
         if isinstance(error, DiskFull):
-            self._wait_for_room(error)
+            self._wait_for_space(error)
             return
 
         if not isinstance(error, StorageError):
@@ -413,12 +413,12 @@ class RegistryPort:
             self._outlet.call_later(0, lambda: self._end(text))
         raise error
 
-    def _wait_for_room(self, error: DiskFull) -> None:
+    def _wait_for_space(self, error: DiskFull) -> None:
         """Hold messages that depend on the disk and retry the turn soon. A leader with peers eventually steps down."""
         self.replica.rest = None
-        if self.room.record_failure(str(error)):
+        if self.disk_status.record_failure(str(error)):
             self._log("registry_waits_for_disk", "warning", text=str(error))
-        if isinstance(self._notified, Leading) and self.replica.engine.others and self.room.must_step_down():
+        if isinstance(self._notified, Leading) and self.replica.engine.others and self.disk_status.must_step_down():
             self._notified = Following(self._notified.term, NOBODY)
             self._pending.clear()
             self._held.clear()
@@ -443,9 +443,9 @@ class RegistryPort:
         self._sync()
         replica.tick(self._now_s())
         self._sync()
-        if self.room.blocked_since_us:
-            self._log("registry_keeps_again", after_s=(self._outlet.now_us() - self.room.blocked_since_us) // 1_000_000)
-            self.room.blocked_since_us = 0
+        if self.disk_status.blocked_since_us:
+            self._log("registry_keeps_again", after_s=(self._outlet.now_us() - self.disk_status.blocked_since_us) // 1_000_000)
+            self.disk_status.blocked_since_us = 0
         if outbox := replica.outbox:
             replica.outbox = []
             self._emit(outbox)
@@ -521,12 +521,12 @@ class RegistryPort:
         if self.replica.journal.dirty:
             started_s = self._now_s()
             self.replica.journal.sync()
-            self.room.syncs.add(started_s, self._now_s())
+            self.disk_status.syncs.add(started_s, self._now_s())
 
     def _emit(self, messages: list[tuple[str, Message]]) -> None:
         outlet = self._outlet
         for name, message in messages:
-            outlet.send(_mailbox_of(name, outlet.name), self.room.with_disk_status(message))
+            outlet.send(_mailbox_of(name, outlet.name), self.disk_status.with_disk_status(message))
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""
@@ -565,7 +565,7 @@ class RegistryPort:
     def _on_propose(self, sender: Address, message: Propose) -> None:
         replica = self.replica
         term = self.replica.engine.term
-        if refusal := self.room.refusal(message.command):
+        if refusal := self.disk_status.refusal(message.command):
             self._refuse(sender, message.operation_id, "full", refusal)
         elif not replica.leadership.ready:
             self._refuse(sender, message.operation_id, "not-leading", "This master does not lead", self.leader())
@@ -694,7 +694,7 @@ class RegistryPort:
 
     def _report_conditions(self) -> None:
         if isinstance(self._notified, Leading):
-            self._conditions.disk_problems[self._outlet.node.removeprefix("tcp://")] = self.room.condition
+            self._conditions.disk_problems[self._outlet.node.removeprefix("tcp://")] = self.disk_status.condition
             for condition in self._conditions.changes(self.replica.leadership.voters, self.replica.now_s):
                 self._outlet.send(self._master, condition)
             followers = self._conditions.changed_followers(
@@ -730,13 +730,13 @@ class RegistryPort:
         return self.replica.name, tuple(name for name in others if name != ALONE)
 
     def describe(self, request: DescribeMember) -> MemberDescription:
-        return self._operators.describe(request, self.leader(), self._now_s(), self.room)
+        return self._operators.describe(request, self.leader(), self._now_s(), self.disk_status)
 
     def _on_change_masters(self, sender: Address, principal: Principal, message: ChangeMasters) -> None:
         if self._start_how == "trial":
             text = "a one-host cluster has no other masters; see: mesos-actor registry export --help"
-        elif self.room.blocked_since_us and self.replica.engine.leads:
-            text = f"on the leading master {self.room.condition}; free some space there"
+        elif self.disk_status.blocked_since_us and self.replica.engine.leads:
+            text = f"on the leading master {self.disk_status.condition}; free some space there"
         else:
             self._operators.change(sender, principal, message, self.leader())
             return

@@ -23,7 +23,7 @@ from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.raft.backup import encode_in_steps
 from mesos_actor.raft.replica import Replica
-from mesos_actor.raft.room import DiskStatus
+from mesos_actor.raft.disk_status import DiskStatus
 
 NOBODY = Address("")
 PIECE_BYTES = 1 << 20
@@ -80,7 +80,7 @@ class OperatorRequests:
         #: operation -> (requester, our term at the request)
         self._transfers: dict[OperationId, tuple[Order, int]] = {}
 
-    def describe(self, message: DescribeMember, leader: Address, now_s: float, room: DiskStatus) -> MemberDescription:
+    def describe(self, message: DescribeMember, leader: Address, now_s: float, disk_status: DiskStatus) -> MemberDescription:
         """Report this replica's status."""
         replica = self._replica
         engine = replica.engine
@@ -112,8 +112,8 @@ class OperatorRequests:
             silent_ms=self._silent_ms(now_s),
             missing=replica.members.missing,
             peers=peers,
-            condition=room.condition,
-            condition_since_us=room.since_us,
+            condition=disk_status.condition,
+            condition_since_us=disk_status.since_us,
             joining=tuple(replica.leadership.changes.joining(now_s)),
             removed=replica.members.removed_names,
             version=__version__,

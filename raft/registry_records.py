@@ -243,7 +243,7 @@ class RegistryState:
 
     # -- size limits --------------------------------------------------------------------------------------------------
 
-    def room_error(self, record: AnyClusterRecord) -> str | None:
+    def space_error(self, record: AnyClusterRecord) -> str | None:
         """Why a new or larger record does not fit even if removed frameworks are evicted, or None. Existing records
         have a higher limit."""
         if self.size_bytes + AMPLE_BYTES <= self.max_bytes:
@@ -282,7 +282,7 @@ class RegistryState:
             return f"All jobs take {taken} bytes of the registry, which is the limit: cancel some jobs"
         return None
 
-    def make_room(self, principal: Principal = LOCAL, max_bytes: int = 0) -> tuple[str, ...]:
+    def make_space(self, principal: Principal = LOCAL, max_bytes: int = 0) -> tuple[str, ...]:
         """Evict removed frameworks until three limits hold: `max_bytes` for this principal, half of the registry for
         all frameworks, and the registry's total size. Returns the evicted keys."""
         forgotten: list[str] = []

@@ -194,7 +194,7 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     new = replace(new, key_id=command.key_id)
     if command.inherits_cordon:
         new = replace(new, cordon=state.cordon_of_host(info.hostname))
-    if problem := state.room_error(new):
+    if problem := state.space_error(new):
         return NotApplied("full", problem)
     removed: tuple[str, ...] = ()
     if len(state.agents) >= state.max_agents:
@@ -209,7 +209,7 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     state.put(new)
     cluster = replace(cluster, next_agent=cluster.next_agent + 1)
     state.put(cluster)
-    return Applied((new, cluster), (*removed, *state.make_room()))
+    return Applied((new, cluster), (*removed, *state.make_space()))
 
 
 def _gone_agents(state: RegistryState) -> GoneAgentsRecord:
@@ -234,10 +234,10 @@ def _update_agent(state: RegistryState, _cluster: ClusterRecord, command: Update
         return Applied((record,))
     since = record.since_us if record.state == "admitted" else command.now_us
     changed = replace(record, info=command.info, state="admitted", since_us=since, volumes=(), key_id=command.key_id)
-    if problem := state.room_error(changed):
+    if problem := state.space_error(changed):
         return NotApplied("full", problem)
     state.put(changed)
-    return Applied((changed,), state.make_room())
+    return Applied((changed,), state.make_space())
 
 
 def _mark_unreachable(state: RegistryState, _cluster: ClusterRecord, command: MarkUnreachable) -> Applied | NotApplied:
@@ -248,7 +248,7 @@ def _mark_unreachable(state: RegistryState, _cluster: ClusterRecord, command: Ma
         record = replace(record, state="unreachable", since_us=command.now_us)
         if command.volumes != ():
             listed = replace(record, volumes=command.volumes)
-            record = replace(record, volumes=None) if state.room_error(listed) else listed
+            record = replace(record, volumes=None) if state.space_error(listed) else listed
         state.put(record)
     return Applied((record,))
 
@@ -302,7 +302,7 @@ def _admit_framework(
     state.put(new)
     cluster = replace(cluster, next_framework=number + max(1, command.numbers))
     state.put(cluster)
-    return Applied((new, cluster), state.make_room(new.info.principal, command.max_bytes))
+    return Applied((new, cluster), state.make_space(new.info.principal, command.max_bytes))
 
 
 def _count_error(state: RegistryState, job: StoredJob | None) -> str | None:
@@ -369,7 +369,7 @@ def _update_framework(state: RegistryState, _cluster: ClusterRecord, command: Up
         if problem := state.account_error(changed, command.max_bytes):
             return NotApplied("full", problem)
     state.put(changed)
-    return Applied((changed,), state.make_room(info.principal, command.max_bytes))
+    return Applied((changed,), state.make_space(info.principal, command.max_bytes))
 
 
 def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: RemoveFramework) -> Applied | NotApplied:
@@ -510,7 +510,7 @@ def _transfer_job(state: RegistryState, _cluster: ClusterRecord, command: Transf
 
     state.by_operation.pop(state.operation(record.info, record.operation_id), None)
     state.put(changed)
-    return Applied((changed,), state.make_room(owner, command.max_bytes))
+    return Applied((changed,), state.make_space(owner, command.max_bytes))
 
 
 def _raise_release(state: RegistryState, cluster: ClusterRecord, command: RaiseRelease) -> Applied:
@@ -530,7 +530,7 @@ def _put_job(state: RegistryState, record: FrameworkRecord, job: StoredJob, max_
     if problem := state.account_error(changed, max_bytes):
         return NotApplied("full", problem)
     state.put(changed)
-    return Applied((changed,), state.make_room(record.info.principal, max_bytes))
+    return Applied((changed,), state.make_space(record.info.principal, max_bytes))
 
 
 # -- pools ----------------------------------------------------------------------------------------------------------
@@ -549,7 +549,7 @@ def _put_pool(state: RegistryState, _cluster: ClusterRecord, command: PutPool) -
         return NotApplied("invalid", f"{text}; give the new pool another name, or remove the old pool first")
 
     record = PoolRecord(pool.name, pool, replace(before.state, failures=0, error="", retry_us=0), before.revision + 1)
-    if problem := state.room_error(record):
+    if problem := state.space_error(record):
         return NotApplied("full", problem)
     return _store_pool(state, record)
 
@@ -602,10 +602,10 @@ def _set_weight(state: RegistryState, _cluster: ClusterRecord, command: SetWeigh
     if command.role not in state.weights and len(state.weights) >= MAX_WEIGHTS:
         return NotApplied("full", f"{MAX_WEIGHTS} roles have a weight, which is the limit")
     record = WeightRecord(command.role, command.weight_milli)
-    if problem := state.room_error(record):
+    if problem := state.space_error(record):
         return NotApplied("full", problem)
     state.put(record)
-    return Applied((record,), state.make_room())
+    return Applied((record,), state.make_space())
 
 
 def _set_past_use(state: RegistryState, _cluster: ClusterRecord, command: SetPastUse) -> Applied:
@@ -616,13 +616,13 @@ def _set_past_use(state: RegistryState, _cluster: ClusterRecord, command: SetPas
 
 def _set_given_ports(state: RegistryState, _cluster: ClusterRecord, command: SetGivenPorts) -> Applied | NotApplied:
     record = command.record
-    if problem := state.room_error(record):
+    if problem := state.space_error(record):
         return NotApplied("full", problem)
 
     state.put(record)
     if not record.addresses:
         return Applied((), (state.drop(record),))
-    return Applied((record,), state.make_room())
+    return Applied((record,), state.make_space())
 
 
 def _set_access(state: RegistryState, _cluster: ClusterRecord, command: SetAccess) -> Applied | NotApplied:
@@ -642,12 +642,12 @@ def _set_quotas(state: RegistryState, _cluster: ClusterRecord, command: SetQuota
         for quota in command.quotas
         if not quota.is_empty
     )
-    if problem := next(filter(None, map(state.room_error, records)), None):
+    if problem := next(filter(None, map(state.space_error, records)), None):
         return NotApplied("full", problem)
     for record in records:
         state.put(record)
     cleared = [state.quotas[quota.role] for quota in command.quotas if quota.is_empty and quota.role in state.quotas]
-    return Applied(records, (*map(state.drop, cleared), *state.make_room()))
+    return Applied(records, (*map(state.drop, cleared), *state.make_space()))
 
 
 def _set_teams(state: RegistryState, cluster: ClusterRecord, command: SetTeams) -> Applied | NotApplied:
@@ -736,10 +736,10 @@ def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecre
         record = replace(before, sealed=command.sealed) if before.sealed == command.replaces else before
     elif problem := _secrets_error(state, record, before):
         return NotApplied("full", problem)
-    if problem := state.room_error(record):
+    if problem := state.space_error(record):
         return NotApplied("full", problem)
     state.put(record)
-    return Applied((record,), state.make_room())
+    return Applied((record,), state.make_space())
 
 
 def _may_forget(agent: AgentRecord) -> bool:

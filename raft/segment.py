@@ -109,10 +109,10 @@ def segment_sequences(names: list[str]) -> list[int]:
 def encode_header(header: Header) -> bytes:
     """The segment's first bytes. Raises LocalError for a vote that does not fit."""
     packed = _ENCODER.encode(header)
-    room = HEADER_BYTES - HEAD_BYTES - _LENGTH.size
-    if len(packed) > room:
+    free_bytes = HEADER_BYTES - HEAD_BYTES - _LENGTH.size
+    if len(packed) > free_bytes:
         raise LocalError(f"vote {str(header.vote)[:80]!r}: has more than {MAX_VOTE_BYTES} bytes")
-    return seal(_MAGIC, FORMAT_VERSION, _LENGTH.pack(len(packed)) + packed.ljust(room, b"\0"))
+    return seal(_MAGIC, FORMAT_VERSION, _LENGTH.pack(len(packed)) + packed.ljust(free_bytes, b"\0"))
 
 
 def decode_header(name: str, data: bytes) -> Header | None:

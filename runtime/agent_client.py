@@ -166,7 +166,7 @@ class SandboxClient:
 
         with closing(Pipeline[Request](self.client)) as pipeline:
             while True:
-                while pipeline.has_room(self.flow) and (request := next(requests, None)) is not None:
+                while pipeline.has_space(self.flow) and (request := next(requests, None)) is not None:
                     holder = self.client.known_leader if self._is_saved else self._task["agent_address"]
                     size_bytes = request.length_bytes if isinstance(request, ReadFile) else MIN_PIECE_BYTES
                     pipeline.send(holder, self.flow, request, size_bytes)

@@ -5,7 +5,7 @@ group in which its actor has a Persist. Groups are released in order, so each ac
 holds no Send waits up to LINGER_S for one, so that its sync does not delay a commit that a peer is waiting for.
 
 **If the disk is full, dependent messages wait.** Actors keep handling messages. Their Sends are held, as during any
-sync, and the commit is retried every ROOM_RETRY_S until there is space. Only messages that free space are sent
+sync, and the commit is retried every SPACE_RETRY_S until there is space. Only messages that free space are sent
 immediately (Context.send_at_once).
 
 **Any other disk failure stops the process.** The actors' state no longer matches the disk, so nothing more may be sent:
@@ -32,7 +32,7 @@ from mesos_actor.runtime.store import SqliteStore, Store, Transaction
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.runtime.turns import MessageLoop, RuntimeSettings
 
-ROOM_RETRY_S = 0.2
+SPACE_RETRY_S = 0.2
 """The retry interval for a commit that failed on a full disk."""
 LINGER_S = 0.01
 """The longest delay of a commit that no Send waits for."""
@@ -67,7 +67,7 @@ class CommittingLoop(MessageLoop):
         #: the commit of `_syncing` on the thread
         self._sync: tuple[Transaction, Future[None]] | None = None
         self._last_sync_s = 0.0
-        #: when the disk was found full, and when the next commit is tried; 0 while there is room
+        #: when the disk was found full, and when the next commit is tried; 0 while there is space
         self._full_since_s = self._try_again_s = 0.0
 
     @abstractmethod
@@ -160,7 +160,7 @@ class CommittingLoop(MessageLoop):
                     raise StorageError(f"{self._store.path}: a commit failed: {error!r}; start again") from error
                 self._store.settle(sync[0])
         except DiskFull as full:
-            self._wait_for_room(group, full)
+            self._wait_for_space(group, full)
             return
         if self._full_since_s:
             full_s = round(time.monotonic() - self._full_since_s, 1)
@@ -171,7 +171,7 @@ class CommittingLoop(MessageLoop):
         for cell, cause, to, message in group.held:
             self._route(cell, cause, to, message)
 
-    def _wait_for_room(self, group: CommitGroup, error: DiskFull) -> None:
+    def _wait_for_space(self, group: CommitGroup, error: DiskFull) -> None:
         """Reopen a group that the disk refused, and schedule a retry. Raises `error` above `max_held`."""
         group.cells |= self._open.cells
         group.held += self._open.held
@@ -181,8 +181,8 @@ class CommittingLoop(MessageLoop):
         if not self._full_since_s:
             self._full_since_s = time.monotonic()
             self._log("error", "records_wait_for_disk", {"text": str(error)}, "", "")
-        self._try_again_s = time.monotonic() + ROOM_RETRY_S
-        self._schedule_later(ROOM_RETRY_S)
+        self._try_again_s = time.monotonic() + SPACE_RETRY_S
+        self._schedule_later(SPACE_RETRY_S)
 
     def _close_store(self) -> None:
         if self._thread is not None:

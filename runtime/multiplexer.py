@@ -139,18 +139,18 @@ class Multiplexer:
     def pop_batch(self, max_bytes: int = BATCH_BYTES) -> bytes:
         """Return the next batch; empty if there is nothing to send."""
         parts = []
-        room_bytes = max_bytes
+        free_bytes = max_bytes
         for _ in range(MAX_FRAMES):
-            if room_bytes < HEADER.size + MAX_REASON_BYTES:
+            if free_bytes < HEADER.size + MAX_REASON_BYTES:
                 break
             if self._unsent:
                 frame = self._unsent.popleft()
             elif self._readable:
-                frame = self._read(next(iter(self._readable)), room_bytes - HEADER.size)
+                frame = self._read(next(iter(self._readable)), free_bytes - HEADER.size)
             else:
                 break
             parts.append(frame)
-            room_bytes -= len(frame)
+            free_bytes -= len(frame)
         return b"".join(parts)
 
     def _queue(self, kind: Kind, connection: _Connection, size_bytes: int = 0, payload: bytes = b"") -> None:
@@ -169,12 +169,12 @@ class Multiplexer:
         self._readable[connection] = None
         self._on_output()
 
-    def _read(self, connection: _Connection, room_bytes: int) -> bytes:
+    def _read(self, connection: _Connection, free_bytes: int) -> bytes:
         """Return a DATA frame, or nothing."""
         assert connection.socket is not None
         del self._readable[connection]
         try:
-            data = connection.socket.recv(min(room_bytes, connection.credit_bytes))
+            data = connection.socket.recv(min(free_bytes, connection.credit_bytes))
         except BlockingIOError:
             self._watch(connection)
             return b""

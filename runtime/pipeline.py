@@ -36,7 +36,7 @@ class _Sent(Generic[R]):
 
 
 class Pipeline(Generic[R]):
-    """Requests whose answers are used in order: `send` while `has_room`, then `wait` and `pop`. `close` at the end."""
+    """Requests whose answers are used in order: `send` while `has_space`, then `wait` and `pop`. `close` at the end."""
 
     def __init__(self, client: Client, max_requests: int = MAX_REQUESTS) -> None:
         self._client = client
@@ -51,9 +51,9 @@ class Pipeline(Generic[R]):
         """The request whose answer `wait` returns."""
         return self._sent[0].request
 
-    def has_room(self, flow: Flow) -> bool:
+    def has_space(self, flow: Flow) -> bool:
         """Whether a further request may be sent."""
-        return len(self) < self._max_requests and flow.has_room(sum(sent.size_bytes for sent in self._sent))
+        return len(self) < self._max_requests and flow.has_space(sum(sent.size_bytes for sent in self._sent))
 
     def send(self, peer: Address, flow: Flow, request: R, size_bytes: int) -> None:
         """Send a request; see `Flow.add` for the size."""

@@ -407,16 +407,16 @@ class Transaction:
 
 
 class SqliteStore:
-    """The store of a real process, at `path`; its directory is created if missing. `make_room` is called when the disk
+    """The store of a real process, at `path`; its directory is created if missing. `make_space` is called when the disk
     is full, and returns whether it freed space.
 
     Raises DiskFull if there is no space to open the store, and StorageError if it is locked by another process,
     damaged, of another schema, or cannot be opened. The error text gives the fix.
     """
 
-    def __init__(self, path: Path, make_room: Callable[[], bool] = lambda: False) -> None:
+    def __init__(self, path: Path, make_space: Callable[[], bool] = lambda: False) -> None:
         self.path = path
-        self._make_room = make_room
+        self._make_space = make_space
         #: the writes since the last commit
         self._open: Encoded = {}
         self._failed = ""
@@ -425,7 +425,7 @@ class SqliteStore:
             self._lock = lock_directory(_lock_of(path))
         except OSError as error:
             if error.errno in REFUSED:
-                raise _no_room(path) from error
+                raise _no_space(path) from error
             raise StorageError(
                 f"{path}: cannot be opened: {error.strerror or error}; check that the directory may be written"
             ) from error
@@ -480,9 +480,9 @@ class SqliteStore:
     def _retry(self, writes: Encoded, error: sqlite3.Error) -> Transaction:
         """Retry a failed transaction once if the disk may have been full. Raises DiskFull if it still is, and
         StorageError for other failures."""
-        if lacks_room(self.path, error) and not self._make_room():
+        if lacks_space(self.path, error) and not self._make_space():
             self._roll_back()
-            raise _no_room(self.path) from error
+            raise _no_space(self.path) from error
         if _name_of(error) not in ("SQLITE_FULL", *_MAYBE_FULL):
             raise self._fail(error) from error
         self._roll_back()
@@ -490,10 +490,10 @@ class SqliteStore:
         again.sync()
         if again.error is None:
             return again
-        if not lacks_room(self.path, again.error):
+        if not lacks_space(self.path, again.error):
             raise self._fail(again.error) from again.error
         self._roll_back()
-        raise _no_room(self.path) from again.error
+        raise _no_space(self.path) from again.error
 
     def _roll_back(self) -> None:
         """Roll back, unless SQLite already has, as it does after most errors."""
@@ -559,7 +559,7 @@ def lock_directory(path: Path) -> int:
     return descriptor
 
 
-def lacks_room(path: Path, error: sqlite3.Error) -> bool:
+def lacks_space(path: Path, error: sqlite3.Error) -> bool:
     """Whether SQLite failed on `path` because the disk is full or read-only. SQLite reports an exceeded quota, or no
     space for a side file, as a generic write error; in that case the disk is probed."""
     name = _name_of(error)
@@ -576,7 +576,7 @@ _MAYBE_FULL = (
 )
 
 
-def _no_room(path: Path) -> DiskFull:
+def _no_space(path: Path) -> DiskFull:
     return DiskFull(f"{path}: {remedy(is_read_only(_lock_of(path)))}")
 
 
@@ -605,12 +605,12 @@ def _open_database(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
             raise
     except OSError as error:
         if error.errno in REFUSED:
-            raise _no_room(path) from error
+            raise _no_space(path) from error
         failed = error.filename or path
         raise StorageError(f"{failed} cannot be opened: {error.strerror}; make it writable for this user") from error
     except sqlite3.Error as error:
-        if lacks_room(path, error):
-            raise _no_room(path) from error
+        if lacks_space(path, error):
+            raise _no_space(path) from error
         kind = StoreDamaged if _name_of(error).startswith(_DAMAGE) else StorageError
         raise kind(_error_text(path, error)) from error
     mark.set(seals)

@@ -87,24 +87,24 @@ class BufferGuard:
         self.handshakes = Handshakes(limit)
         self._growth = Growth()
         self._timer: asyncio.TimerHandle | None = None
-        self._making_room: asyncio.Handle | None = None
+        self._making_space: asyncio.Handle | None = None
         #: The numbers of the connections without a frame that were hung up, and whose end ZeroMQ has not yet reported.
         self._closing: set[int] = set()
 
     def on_accepted(self, descriptor: int) -> None:
         """Watch a new connection."""
         self._watch_buffers()
-        if self.handshakes.accepted(descriptor) and self._making_room is None:
-            self._making_room = self._state.loop.call_soon(self._make_room)
+        if self.handshakes.accepted(descriptor) and self._making_space is None:
+            self._making_space = self._state.loop.call_soon(self._make_space)
 
     def close(self) -> None:
         """Stop watching."""
-        for handle in filter(None, (self._timer, self._making_room)):
+        for handle in filter(None, (self._timer, self._making_space)):
             handle.cancel()
 
-    def _make_room(self) -> None:
+    def _make_space(self) -> None:
         """Free descriptors by closing connections that have sent no frame yet."""
-        self._making_room = None
+        self._making_space = None
         assert self._state.listener is not None
         surplus = self.handshakes.surplus()
         for descriptor, number in surplus:

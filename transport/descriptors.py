@@ -59,7 +59,7 @@ def max_links() -> int:
     return max(1, min(1_000, limit() // PER_LINK))
 
 
-def make_room(count: int) -> None:
+def ensure_available(count: int) -> None:
     """See to it that `count` descriptors are free, if need be by a higher soft limit. Raises MesosActorError."""
     if _are_free(count):
         return

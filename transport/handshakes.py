@@ -17,7 +17,7 @@ class Handshakes:
         #: descriptor -> the number of its connection, oldest first
         self._silent: dict[int, int] = {}
         self._number = 0
-        self._limit = self._room = limit
+        self._limit = self._current_limit = limit
         """How many silent connections fit, as last seen. Closing them frees low descriptors, which show no shortage."""
 
     def __len__(self) -> int:
@@ -28,12 +28,12 @@ class Handshakes:
         descriptor, so a high one shows how many the whole process has open."""
         self._silent.pop(descriptor, None)
         if not self._silent:
-            self._room = self._limit
+            self._current_limit = self._limit
         self._number += 1
         self._silent[descriptor] = self._number
         if descriptor >= self._short:
-            self._room = max(0, min(self._room, len(self._silent) - 2))
-        return len(self._silent) > self._room
+            self._current_limit = max(0, min(self._current_limit, len(self._silent) - 2))
+        return len(self._silent) > self._current_limit
 
     def remove(self, descriptor: int) -> None:
         """Stop tracking a connection that has sent a frame or has closed."""
@@ -53,4 +53,4 @@ class Handshakes:
 
     def surplus(self) -> list[tuple[int, int]]:
         """The connections to close now, oldest first, as `(descriptor, number)`."""
-        return list(islice(self._silent.items(), max(0, len(self._silent) - self._room)))
+        return list(islice(self._silent.items(), max(0, len(self._silent) - self._current_limit)))

@@ -36,10 +36,10 @@ SCHEDULERS_PORTIONS = 8
 LONG_PARCEL_BYTES = 2 << 20
 """A client's longer parcel is delivered one message at a time, because each may take long to decode."""
 
-ROOM = 16
+MAX_WAITING = 16
 """A client's frame bypasses the intake if the inbox, with that frame, holds at most this many messages."""
 
-TRUSTED_ROOM = 1_024
+TRUSTED_MAX_WAITING = 1_024
 """The same for holders of the cluster's key: masters and agents send the most, and queuing costs time."""
 
 
@@ -53,9 +53,9 @@ def is_daemon(principal: Principal) -> bool:
     return is_trusted(principal) or principal.startswith(SCHEDULERS_PRINCIPAL)
 
 
-def room_for(principal: Principal) -> int:
-    """`ROOM` or `TRUSTED_ROOM`."""
-    return TRUSTED_ROOM if is_trusted(principal) else ROOM
+def max_waiting_for(principal: Principal) -> int:
+    """`MAX_WAITING` or `TRUSTED_MAX_WAITING`."""
+    return TRUSTED_MAX_WAITING if is_trusted(principal) else MAX_WAITING
 
 
 class Parcel:

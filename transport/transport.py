@@ -65,4 +65,4 @@ class Regulated(Protocol):
         ...
 
     def deliver_waiting(self, turn_ns: int = 0) -> None:
-        """Deliver some waiting messages if the process has room. `turn_ns` is the duration of its last turn."""
+        """Deliver some waiting messages if the process has space. `turn_ns` is the duration of its last turn."""

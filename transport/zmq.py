@@ -42,7 +42,7 @@ from mesos_actor.protocol.ownership import (
 from mesos_actor.transport import descriptors
 from mesos_actor.transport.buffer_guard import BufferGuard
 from mesos_actor.transport.codec import Batch, Bulk, Frame
-from mesos_actor.transport.intake import is_trusted, room_for
+from mesos_actor.transport.intake import is_trusted, max_waiting_for
 from mesos_actor.transport.key_ring import Handshake, KeyRing, agent_at
 from mesos_actor.transport.link import EpochMint, Outgoing
 from mesos_actor.transport.routing.routes import (
@@ -358,7 +358,7 @@ class ZmqTransport:
             return
         if len(self._dialled) >= self._settings.max_dialled:
             raise MesosActorError(f"one program can be connected to only {len(self._dialled):,} hosts; use fewer")
-        descriptors.make_room(descriptors.PER_LINK)
+        descriptors.ensure_available(descriptors.PER_LINK)
         self._open(node)
 
     def hang_up(self, node: Node) -> None:
@@ -629,8 +629,8 @@ class ZmqTransport:
         descriptor = int(part.get(zmq.SRCFD))
         epoch = self._mint.next(time.time_ns() // 1_000)
         is_client = not is_trusted(principal)
-        room = room_for(principal)
-        connection = Connection(routing_id, descriptor, principal, key, frame.node, is_client, room, Outgoing(epoch))
+        max_waiting = max_waiting_for(principal)
+        connection = Connection(routing_id, descriptor, principal, key, frame.node, is_client, max_waiting, Outgoing(epoch))
         connection.born_us = monotonic_us()
         connection.read_bytes = len(part) + FRAMING_BYTES
         if not self._is_valid(connection):

@@ -63,7 +63,7 @@ class Connection(Struct, eq=False):
     """The peer's public key; empty without security."""
     node: Node
     is_client: bool
-    room: int
+    max_waiting: int
     """Its frames bypass the intake up to this inbox length."""
     outgoing: Outgoing
     incoming: Incoming = field(default_factory=Incoming)
@@ -191,7 +191,7 @@ class PeerLink(Struct, eq=False):
     batches: deque[Batch] = field(default_factory=deque)
     """Unsent batches, oldest first."""
     ready_frame: bytes | None = None
-    """The first batch as a numbered frame, waiting for room in the socket."""
+    """The first batch as a numbered frame, waiting for space in the socket."""
     queued_messages: int = 0
     queued_bytes: int = 0
     untracked_bytes: int = 0

@@ -1,6 +1,6 @@
 """Reads and checks frames, and delivers their messages to the process, with backpressure and fairness.
 
-While the process has room, messages are delivered at once. Otherwise they wait in the intake, and reading slows to one
+While the process has space, messages are delivered at once. Otherwise they wait in the intake, and reading slows to one
 frame per connection and round, so that ZeroMQ and TCP push back on heavy senders. A peer that still fills its queue is
 disconnected, with a notice that gives the reason.
 """
@@ -337,7 +337,7 @@ class Receiver:
         deliver = self._deliver_of(source.principal)
         # A short frame is a Bulk only while the intake is not empty.
         is_bulk = size_bytes > SHORT_FRAME_BYTES and isinstance(frame, Bulk)
-        if self._turns or is_bulk or self._waiting() + count > source.room:
+        if self._turns or is_bulk or self._waiting() + count > source.max_waiting:
             self._counters["messages_received"] += count
             self._enqueue(link, source, frame, size_bytes)
             for item in bad:
@@ -374,7 +374,7 @@ class Receiver:
     # -- the intake ----------------------------------------------------------------------------------------------------
 
     def deliver_waiting(self, turn_ns: int = 0) -> None:
-        """Deliver from the intake while there is room, a portion of each account at most. See transport.Regulated."""
+        """Deliver from the intake while there is space, a portion of each account at most. See transport.Regulated."""
         self._portion = max(1, self._portion // 2) if turn_ns > LONG_TURN_NS else min(PORTION, self._portion + 1)
         if turn_ns:
             self._is_handling_slow = turn_ns > LONG_TURN_NS

@@ -26,7 +26,7 @@ from mesos_actor.protocol.ids import Node, Principal
 from mesos_actor.protocol.validation.network import unmapped
 from mesos_actor.transport.codec import MAX_FRAME_BYTES
 from mesos_actor.transport.descriptors import reserved
-from mesos_actor.transport.intake import room_for
+from mesos_actor.transport.intake import max_waiting_for
 from mesos_actor.transport.key_ring import Handshake
 from mesos_actor.transport.link import Incoming, Outgoing
 from mesos_actor.transport.routing.routes import Route
@@ -139,7 +139,7 @@ class Dialled:
         self.failures = 0
         #: Who the peer is once it has proved the key of the handshake.
         self.principal: Principal = ANONYMOUS if handshake is None else handshake.principal
-        self.room = room_for(self.principal)
+        self.max_waiting = max_waiting_for(self.principal)
         self.on_readable = on_readable
         self.incoming = Incoming()
         self.outgoing = Outgoing(epoch)

@@ -23,7 +23,7 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Notice, TaskState
 
 REPORT_TIMER = "check:"
-"""Timer prefix, followed by the container id: retries an update for which the task's stream had no room."""
+"""Timer prefix, followed by the container id: retries an update for which the task's stream had no space."""
 START_INTERVAL_MS = 2_000
 """The pause between an image's probes until one passes. Its own interval, often 30 s, would delay every update."""
 

@@ -56,7 +56,7 @@ SOME_CONTAINERS = OperationId("some")
 MAX_WAITING = 1_000
 """Limit on pending requests; further ones are refused as `full`. A client gets half of what others leave."""
 DEADLINE_US = 10_000_000
-"""Timeout for a port's reply; after it, the request is dropped to make room for others."""
+"""Timeout for a port's reply; after it, the request is dropped to make space for others."""
 USAGE_MAX_AGE_US = 1_000_000
 """A measurement of the containers is reused for this long (Mesos: 15 s)."""
 MAX_READ_BYTES = PIECE_BYTES

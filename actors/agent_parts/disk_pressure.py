@@ -5,7 +5,7 @@ which take long to measure. If no sandbox can go, the tasks are measured, and th
 ports do not wait for the agent's pending writes, because those writes need the space that the orders free.
 
 A launch can run out of space on a disk that does not count as full. Then the port is asked as well, and if it has made
-room, the task is reported as dropped, so that its job launches it again.
+space, the task is reported as dropped, so that its job launches it again.
 """
 
 from __future__ import annotations
@@ -40,9 +40,9 @@ DISK = local("disk")
 CONDITION = "disk-full"
 MEASURE_AGAIN_US = 10_000_000
 """Delay before the next attempt, when nothing was worth deleting or killing."""
-LAUNCH_ROOM = 4
+LAUNCH_SPACE_FACTOR = 4
 """Failed launches free at most this many times `disk_low_bytes`. A larger download takes so long that the disk is seen
-to fill, and room is made while the download runs."""
+to fill, and space is made while the download runs."""
 MAX_RELAUNCHES = 5
 MAX_RELAUNCHED_JOBS = 100
 """A job's fetches get another chance so many times, which is counted for so many jobs. Some files never fit."""
@@ -78,8 +78,8 @@ class DiskPressure:
         self._sizes: dict[ContainerId, SandboxSize] = {}
         self._not_before_us = 0
         self._freed_us = -1
-        self._launch_needs_room = False
-        #: The fetches that ran out of space. Their tasks' ends depend on whether room can be made.
+        self._launch_needs_space = False
+        #: The fetches that ran out of space. Their tasks' ends depend on whether space can be made.
         self._failed_fetches: list[ContainerFailed] = []
         self._relaunches: dict[FrameworkId, int] = {}
 
@@ -100,7 +100,7 @@ class DiskPressure:
         if not was_full:
             self._is_measuring = self._must_measure = False
             self._not_before_us = 0
-            self._conditions.report(ctx, CONDITION, f"{message.text}; the agent makes room", blocks_launches=True)
+            self._conditions.report(ctx, CONDITION, f"{message.text}; the agent makes space", blocks_launches=True)
         self._take_next_step(ctx)
 
     def _take_next_step(self, ctx: Context) -> None:
@@ -146,7 +146,7 @@ class DiskPressure:
         self._send(ctx, replace(order, excesses=excesses))
 
     @handles(RoomMade, sender=Sender.PORT)
-    def on_room_made(self, ctx: Context, _sender: Address, message: RoomMade) -> None:
+    def on_space_made(self, ctx: Context, _sender: Address, message: RoomMade) -> None:
         """The port has done what it could. The next DiskSpace shows whether that was enough."""
         self._on_removed(ctx, message.removed)
         order, self._order = self._order, None
@@ -169,7 +169,7 @@ class DiskPressure:
             text = f"{self.space.text}; the tasks use little of this disk: free some space"
             self._conditions.report(ctx, CONDITION, text, blocks_launches=True)
 
-        if self._launch_needs_room:
+        if self._launch_needs_space:
             self._ask_for_launch(ctx)
 
     def _kill(self, ctx: Context, writer: SandboxSize) -> None:
@@ -194,7 +194,7 @@ class DiskPressure:
     # -- launches ---------------------------------------------------------------------------------------------------
 
     def on_refused(self, ctx: Context, failure: ContainerFailed) -> None:
-        """A launch ran out of space. Assume a full disk until room is made: further launches would fail too. The
+        """A launch ran out of space. Assume a full disk until space is made: further launches would fail too. The
         condition is reported before the task's end, which may trigger a relaunch."""
         if not self.full:
             self._conditions.report(ctx, CONDITION, failure.text, blocks_launches=True)
@@ -204,7 +204,7 @@ class DiskPressure:
         else:
             self._report_failure(ctx, failure)
 
-        self._launch_needs_room = True
+        self._launch_needs_space = True
         if self._order is None:
             self._ask_for_launch(ctx)
 
@@ -213,10 +213,10 @@ class DiskPressure:
         # The other members of a group may use the sandbox.
         alone = (entry for entry in entries if isinstance(entry, TaskRun) and not entry.group_container)
         discard = tuple((run.framework_id, run.container_id) for run in alone)
-        self._send(ctx, MakeRoom(LAUNCH_ROOM * self.low_bytes, is_for_launch=True, discard=discard))
+        self._send(ctx, MakeRoom(LAUNCH_SPACE_FACTOR * self.low_bytes, is_for_launch=True, discard=discard))
 
     def _end_failed_fetches(self, ctx: Context) -> None:
-        self._launch_needs_room = False
+        self._launch_needs_space = False
         failures, self._failed_fetches = self._failed_fetches, []
         counts = dict(self._relaunches)
         for failure in failures:

@@ -263,12 +263,12 @@ class ExecSessions:
         session.run = entry if isinstance(entry, TaskRun) else None
         session.is_of_a_person = isinstance(order, SpawnExec) and order.is_of_a_person
         session.has_missed_stop = bool(self._stop_cause(session))
-        if isinstance(request, StartExec) and request.is_step and self._has_room_for_step(entry):
+        if isinstance(request, StartExec) and request.is_step and self._is_below_step_limit(entry):
             session.is_step = True
         elif self._has_paid_for(session):
             session.is_paid = True
         else:
-            self._check_room(session)
+            self._check_limits(session)
 
         self._running[request.session] = session
         self._workload.note_traffic(session.container_id, ctx.now_us)
@@ -282,7 +282,7 @@ class ExecSessions:
         port = msgspec.json.encode(_find_port(task, request.port))
         self.start(ctx, ctx.principal, source, request, lambda ctx, result: then(ctx, replace(result, data=port)))
 
-    def _has_room_for_step(self, entry: TaskRun | Executor) -> bool:
+    def _is_below_step_limit(self, entry: TaskRun | Executor) -> bool:
         if isinstance(entry, Executor):
             return False
 
@@ -303,7 +303,7 @@ class ExecSessions:
         is_full = self._workload.access.is_full_for(session.account, len(paid), MAX_PAID_SESSIONS, accounts)
         return alike < max(1, cpus) and not is_full
 
-    def _check_room(self, session: ExecSession) -> None:
+    def _check_limits(self, session: ExecSession) -> None:
         """Forwards stay open for days and have no process, so they are counted apart from the other sessions."""
         team_of = self._workload.access.team_of
         counted = [other for other in self._running.values() if not (other.is_step or other.is_paid)]

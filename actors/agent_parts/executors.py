@@ -365,7 +365,7 @@ class Executors:
             if verdict is UpdateVerdict.FULL:
                 return
             if verdict is UpdateVerdict.NEW:
-                if not self._reports.streams.has_room_for(status):
+                if not self._reports.streams.has_space_for(status):
                     return
                 if self._needs_sync(run, status):
                     self._finish_after_sync(ctx, executor, run, status)

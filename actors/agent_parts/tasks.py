@@ -189,7 +189,7 @@ class Tasks:
     def _queue_task(
         self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task, behind: TaskId
     ) -> None:
-        """Queue a task if there is room. It passes `_admit` when its turn comes."""
+        """Queue a task if there is space. It passes `_admit` when its turn comes."""
         problem = self._capacity_error(framework)
         if problem:
             self._reports.drop(ctx, (framework.framework_id, task.task_id), Reason.AGENT_FULL, problem)

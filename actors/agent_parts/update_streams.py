@@ -13,7 +13,7 @@ differences from Mesos (src/slave/task_status_update_manager.cpp):
 4. After a timeout the whole window is resent, oldest first, and the timeout doubles. Nothing is sent while the master
    is disconnected; everything is sent at once when it returns.
 5. Every message carries the newest state in `latest_state`, so the master frees resources even while an older update is
-   unacknowledged. If the window has no room for a terminal update, the oldest is therefore resent at once.
+   unacknowledged. If the window has no space for a terminal update, the oldest is therefore resent at once.
 6. The acknowledgement of a terminal update closes the stream.
 
 The acknowledgement of a non-terminal update may be persisted a little later (`unsaved`), which saves a write for short
@@ -216,7 +216,7 @@ class UpdateStreams:
         is_full = len(pending) >= MAX_PENDING or sum(len(status.data) for status in pending) >= MAX_PENDING_BYTES
         return UpdateVerdict.FULL if is_full and state not in TERMINAL else UpdateVerdict.NEW
 
-    def has_room_for(self, status: Status) -> bool:
+    def has_space_for(self, status: Status) -> bool:
         """Whether MAX_TOTAL_BYTES allows an executor's update. One without data, text and labels always fits."""
         return self._pending_bytes < MAX_TOTAL_BYTES or not _size_bytes(status)
 

@@ -111,15 +111,15 @@ class OfferBook:
 
     @handles(Offers, sender=Sender.LEADER)
     def on_offers(self, ctx: Context, sender: Address, message: Offers) -> None:
-        room = MAX_OFFERS - len(self.offers)
-        excess = message.offers[room:]
+        offers_left = MAX_OFFERS - len(self.offers)
+        excess = message.offers[offers_left:]
         if excess or self.link.teardown is not None:
             ids = tuple(offer.offer_id for offer in (excess if self.link.teardown is None else message.offers))
             ctx.send(sender, Decline(self.link.framework_id, ids, Filters()))
-        for offer in message.offers[:room]:
+        for offer in message.offers[:offers_left]:
             self._note_offer(offer)
-        if room > 0:
-            self.link.call(ctx, "on_offers", message.offers[:room])
+        if offers_left > 0:
+            self.link.call(ctx, "on_offers", message.offers[:offers_left])
 
     def _note_offer(self, offer: Offer) -> None:
         self.offers[offer.offer_id] = offer.agent_id

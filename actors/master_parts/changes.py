@@ -97,15 +97,15 @@ class Rows:
     def page(self, changed: Sequence[Changed]) -> tuple[dict[str, Any], int]:
         """Return the fields of a Changes message for as many of `changed` as fit, and their number."""
         found: dict[str, list[Any]] = {}
-        room = MAX_ROWS
+        rows_left = MAX_ROWS
         size_bytes = 0
         for key in dict.fromkeys(changed):
-            if room <= 0 or size_bytes >= MAX_PAGE_BYTES:
+            if rows_left <= 0 or size_bytes >= MAX_PAGE_BYTES:
                 return _fields(found), changed.index(key)
             name, row = self._row(key)
             found.setdefault(name, []).append(row)
             if not isinstance(key, int):
-                room = room - 1
+                rows_left = rows_left - 1
                 size_bytes = size_bytes + len(_encode(row))
         return _fields(found), len(changed)
 
@@ -323,7 +323,7 @@ class Watchers(TermPart):
         )
 
     def _admits(self, ctx: Context, sender: Address, message: Watch, client: str) -> bool:
-        """Whether the sender may watch, and there is room for it. Otherwise it is sent a refusal."""
+        """Whether the sender may watch, and the watchers are below their limit. Otherwise it is sent a refusal."""
         if client and (not message.as_client or client.startswith("executor:")):
             return self.replies.key_holder(ctx, sender, message) is not None
         if sender in self.watchers and self.watchers[sender].client == client:

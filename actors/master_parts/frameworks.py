@@ -150,7 +150,7 @@ class Frameworks(TermPart):
             self.replies.refuse(ctx, request.sender, message, "invalid", problem, fatal=True)
         elif problem := self.admission_error(subject, owner, message.info, message.operation_id):
             self.replies.refuse(ctx, request.sender, message, "unauthorized", problem, fatal=True)
-        elif problem := self.room_error(subject, owner, message.operation_id):
+        elif problem := self.space_error(subject, owner, message.operation_id):
             self.replies.refuse(ctx, request.sender, message, "full", problem)
         else:
             info = self.cluster.access.owned_by(owner, message.info)
@@ -190,7 +190,7 @@ class Frameworks(TermPart):
         own = self.cluster.frameworks_of.get(owner, ())
         return bool(operation_id) and any(status.operation_id == operation_id for status in own)
 
-    def room_error(
+    def space_error(
         self, subject: Hashable, owner: Principal, operation_id: str, *, for_batch: bool = False
     ) -> str | None:
         """Why `max_frameworks` or `max_batches` forbids a new one, or None. Admissions that are being written count.
@@ -385,7 +385,7 @@ class Frameworks(TermPart):
         if was_dormant:
             for kept in mail:  # first, since an instruction may be to start nothing
                 ctx.send(sender, kept)
-            # An offer may be the room of a task that has ended. Under `rack:UNIQUE`, a scheduler that has not heard of
+            # An offer may be the capacity of a task that has ended. Under `rack:UNIQUE`, a scheduler that has not heard of
             # that end would decline the offer, and lose its turn.
             self.reconciling.answer_now(ctx, framework)
             self.offers.send_outstanding(ctx, framework)

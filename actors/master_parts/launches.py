@@ -200,7 +200,7 @@ class Launches(TermPart):
         if self.sessions.catching_up == framework.framework_id:  # this accept is itself a postponed one
             return True
         team = self.cluster.access.team_of(framework.info.principal)
-        return self.sessions.postponed.has_room(framework.framework_id, team)
+        return self.sessions.postponed.has_space(framework.framework_id, team)
 
     def _refuse_message(self, ctx: Context, framework: FrameworkEntry, message: Accept, reason: str, text: str) -> None:
         """Refuse the accept as a whole, without updates for its tasks."""
@@ -395,17 +395,17 @@ class Launches(TermPart):
         if any(task_id in framework.tasks or task_id in framework.unreachable for task_id in task_ids):
             return ()
 
-        room = min(len(task_ids), self.settings.max_tasks_per_framework - len(framework.tasks))
-        room = min(room, self.limits.task_room(framework.info.principal))
+        allowed_count = min(len(task_ids), self.settings.max_tasks_per_framework - len(framework.tasks))
+        allowed_count = min(allowed_count, self.limits.tasks_left(framework.info.principal))
         template = framework.tasks[launch.tasks[-1].task_id]
         queue = deque[TaskEntry]()
-        for task_id in task_ids[:room]:
+        for task_id in task_ids[:allowed_count]:
             queue.append(template.copy(self.cluster.next_number(), task_id))
             self.cluster.add_task(framework, grant.agent, queue[-1])
 
         for task in launch.tasks:
             framework.tasks[task.task_id].queue = queue
-        return ranges.lowest(launch.queued_indexes, room) or ()
+        return ranges.lowest(launch.queued_indexes, allowed_count) or ()
 
     def _apply_resource_operation(
         self, ctx: Context, framework: FrameworkEntry, target: _Grant | _Rejection, operation: ResourceOperation
@@ -486,17 +486,17 @@ class Launches(TermPart):
             )
             return _Outcome(len(tasks), text)
 
-        room = self.limits.task_room(framework.info.principal)
-        if room >= len(tasks):
+        allowed_count = self.limits.tasks_left(framework.info.principal)
+        if allowed_count >= len(tasks):
             return self._launch(ctx, framework, grant, tasks, group_problem)
 
         if _is_group(tasks):
-            room = 0
-        outcome = self._launch(ctx, framework, grant, tasks[:room], group_problem)
+            allowed_count = 0
+        outcome = self._launch(ctx, framework, grant, tasks[:allowed_count], group_problem)
 
         text = f"The task would exceed {self.limits.task_limit_text(framework.info.principal)}"
-        self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, text), tasks[room:])
-        return _Outcome(outcome.refused + len(tasks) - room, outcome.problem or text)
+        self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, text), tasks[allowed_count:])
+        return _Outcome(outcome.refused + len(tasks) - allowed_count, outcome.problem or text)
 
     def _executors(self, framework: FrameworkEntry, agent: AgentEntry) -> dict[ExecutorId, ExecutorInfo]:
         return {key: entry.info for key, entry in agent.executors.get(framework.framework_id, {}).items()}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from mesos_actor.actors.constraints import Site, check_move_target
-from mesos_actor.actors.master_parts.move_rooms import find_owner, find_possible_owners
+from mesos_actor.actors.master_parts.move_capacity import find_owner, find_possible_owners
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.protocol.errors import InvalidInput

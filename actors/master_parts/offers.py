@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.actors.constraints import parse_constraint
-from mesos_actor.actors.master_parts.access.principal_limits import PrincipalLimits, reserve_demand_room
+from mesos_actor.actors.master_parts.access.principal_limits import PrincipalLimits, reserve_demand_space
 from mesos_actor.actors.master_parts.scheduling import Allocation
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TimeVerdict
@@ -109,7 +109,7 @@ class Offers(TermPart):
 
     @timer("returning")
     def begin_offering(self, ctx: Context, _rest: str) -> None:
-        # A batch that is late loses one turn, but a service would lose the rooms of its copies that are down.
+        # A batch that is late loses one turn, but a service would lose the capacity of its copies that are down.
         awaits_service = not self._returning.isdisjoint(self.cluster.services)
         if awaits_service and 0 <= ctx.now_us - self.term.since_us < MAX_RETURN_US - RETURN_PATIENCE_US:
             self.timers.arm(ctx, "returning", RETURN_PATIENCE_US)
@@ -683,7 +683,7 @@ class Offers(TermPart):
         framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *roles)))
         self.cluster.changes.note(("framework", framework.framework_id))
         self.scheduling.suppress(framework.framework_id, message.roles)
-        if framework.framework_id not in self.cluster.services:  # a service has yet to say which rooms it keeps
+        if framework.framework_id not in self.cluster.services:  # a service has yet to say what capacity it keeps
             self.stop_awaiting(ctx, framework)
         self.schedule_allocation(ctx)
         self._confirm(ctx, framework.address, message)
@@ -697,7 +697,7 @@ class Offers(TermPart):
             return
 
         if framework.framework_id in self.cluster.services:
-            self.composition.emit("rooms_declared", ctx, framework, message.kept_rooms)
+            self.composition.emit("kept_capacity_declared", ctx, framework, message.kept_rooms)
             if message.identities != framework.identities:
                 framework.identities = message.identities
                 self.composition.emit("identities_declared", ctx, framework)
@@ -708,8 +708,8 @@ class Offers(TermPart):
             self._confirm(ctx, framework.address, message)
 
     def set_demand(self, ctx: Context, framework: FrameworkEntry, demands: tuple[Demand, ...]) -> str | None:
-        """Replace the framework's demands with valid ones. If its team has no room, it has none; returns why."""
-        problem = reserve_demand_room(self.cluster, framework, demands)
+        """Replace the framework's demands with valid ones. If its team has no space, it has none; returns why."""
+        problem = reserve_demand_space(self.cluster, framework, demands)
         demands = () if problem else demands  # outdated demands could keep all offers from it
         limits = self.cluster.time_limits
         verdicts = limits.judge_demands(framework.framework_id, demands) if limits.binds(framework) else ()

@@ -329,10 +329,10 @@ class ResourceOperations(TermPart):
         index = state.kinds.index_of(disk)
         if state.book is None or index is None:
             return
-        room_milli = state.book.account_of(disk.role).room(state.kinds.zero, unreserved.role)[index]
-        if disk.scalar > room_milli:
+        free_milli = state.book.account_of(disk.role).free_capacity(state.kinds.zero, unreserved.role)[index]
+        if disk.scalar > free_milli:
             raise InvalidInput(
-                f"The quotas leave the role '{disk.role}' only {scalar_text(room_milli)} MiB of disk now; see:"
+                f"The quotas leave the role '{disk.role}' only {scalar_text(free_milli)} MiB of disk now; see:"
                 " mesos-actor quota list"
             )
 

@@ -106,7 +106,7 @@ class Postponed:
     def __contains__(self, framework: object) -> bool:
         return framework in self._queues
 
-    def has_room(self, framework: FrameworkId, team: str) -> bool:
+    def has_space(self, framework: FrameworkId, team: str) -> bool:
         """Whether one more long accept of this framework may begin. If so, `put` takes its rest."""
         return not self._is_full(self._queues.get(framework) or _Queue(team))
 
@@ -114,7 +114,7 @@ class Postponed:
         return len(queue.messages) >= MAX_WAITING or self._costs_bytes[queue.team] >= MAX_PRINCIPAL_BYTES
 
     def put(self, framework: FrameworkId, team: str, message: Message, first: bool = False) -> bool:
-        """Queue a message: at the front with `first`, for the rest of the one taken last. False if there is no room."""
+        """Queue a message: at the front with `first`, for the rest of the one taken last. False if there is no space."""
         queue = self._queues.get(framework) or _Queue(team)
         questions = queue.questions + _questions(message)
         if first:

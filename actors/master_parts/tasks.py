@@ -201,7 +201,7 @@ class Tasks(TermPart):
         return True, is_next
 
     def _cache_update(self, framework: FrameworkEntry, task: TaskEntry, status: Status, now_us: int) -> bool:
-        """Cache an update until it is acknowledged. False if its predecessor was lost or its owner has no room for it:
+        """Cache an update until it is acknowledged. False if its predecessor was lost or its owner has no space for it:
         the agent sends it again."""
         waiting = task.waiting
         update_id = status.update_id

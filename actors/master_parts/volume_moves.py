@@ -13,13 +13,13 @@ from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.move_constraints import check_constraints
-from mesos_actor.actors.master_parts.move_rooms import (
-    check_room,
+from mesos_actor.actors.master_parts.move_capacity import (
+    check_capacity,
     find_owner,
-    has_rooms,
+    has_capacity,
     ports_on_target,
-    rooms_of,
-    rooms_without_tasks,
+    capacities_of,
+    capacities_without_tasks,
 )
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, order_error
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
@@ -50,8 +50,8 @@ AWAY_US = 20 * SECOND_US
 """A move is cancelled if its target has not reported for so long, because the service may be down meanwhile."""
 START_US = 60 * SECOND_US
 """The old copy is deleted when the stopped users run on the new one, or after this time."""
-ROOM_WAIT_MINUTES = 30
-"""How long a move waits for room on its target, or for a service's minimum. No backup can start meanwhile."""
+CAPACITY_WAIT_MINUTES = 30
+"""How long a move waits for capacity on its target, or for a service's minimum. No backup can start meanwhile."""
 MAX_MOVED_VOLUMES = 32
 
 
@@ -62,7 +62,7 @@ class _Watch(msgspec.Struct):
     """When the other side last reported, or this side changed its phase."""
     has_stopped_users: bool = True
     """A leader that has taken the move over must assume so."""
-    lacks_room_since_us: int = 0
+    lacks_capacity_since_us: int = 0
     held_since_us: int = 0
     """Since when a service's minimum has kept the users running."""
 
@@ -76,7 +76,7 @@ class VolumeMoves(TermPart):
         operations: ResourceOperations,
         kills: Kills,
         stops: VoluntaryStops,
-        on_rooms: Callable[[Context, FrameworkId, Sequence[KeptRoom]], None],
+        on_kept_capacity: Callable[[Context, FrameworkId, Sequence[KeptRoom]], None],
     ) -> None:
         super().__init__(tables)
         self.operations = operations
@@ -84,8 +84,8 @@ class VolumeMoves(TermPart):
         self._stops = stops
         #: each agent that takes part in moves -> their ids
         self._watches: dict[AgentEntry, dict[str, _Watch]] = {}
-        self._rooms: dict[FrameworkId, list[KeptRoom]] = {}
-        self._on_rooms = on_rooms
+        self._capacities: dict[FrameworkId, list[KeptRoom]] = {}
+        self._on_kept_capacity = on_kept_capacity
 
     @on_event("moves_changed")
     def _wake(self, ctx: Context, agent: AgentEntry) -> None:
@@ -171,17 +171,17 @@ class VolumeMoves(TermPart):
             raise InvalidInput(f"'{volume.volume_id}' cannot move now: {refusal.obstacle}")
 
         kept_ports, lost_ports = ports_on_target(self.cluster, target, volume)
-        rooms = rooms_of(self.cluster, tasks, ranges.union(needs.ranges("ports"), kept_ports))
-        if len(rooms) > MAX_FEW:
-            raise InvalidInput(f"{len(rooms)} services use the volume, and at most {MAX_FEW} can move; stop some")
+        capacities = capacities_of(self.cluster, tasks, ranges.union(needs.ranges("ports"), kept_ports))
+        if len(capacities) > MAX_FEW:
+            raise InvalidInput(f"{len(capacities)} services use the volume, and at most {MAX_FEW} can move; stop some")
 
         volume_ids = tuple(entry.volume_id for entry in volumes)
         move_id = f"{ctx.rng.getrandbits(64):016x}"
-        move = VolumeMove(move_id, volume.role, volume_ids, source.agent_id, target.agent_id, "receiving", rooms)
+        move = VolumeMove(move_id, volume.role, volume_ids, source.agent_id, target.agent_id, "receiving", capacities)
         try:
             plan = self._plan_creation(target, volumes)
             check_constraints(self.cluster, target, volume, tasks)
-            check_room(self.cluster, target, volume.role, tasks, needs)
+            check_capacity(self.cluster, target, volume.role, tasks, needs)
             if lost_ports and order.keeps_ports:
                 raise InvalidInput(
                     f"the copy's port {lost_ports[0][0]} is taken there; choose another host, or add --new-ports"
@@ -194,7 +194,7 @@ class VolumeMoves(TermPart):
         return replace(move, phase="sending")
 
     def _plan_creation(self, target: AgentEntry, volumes: Sequence[Resource]) -> plans.Plan:
-        """Raises InvalidInput unless the target has room for the volumes."""
+        """Raises InvalidInput unless the target has space for the volumes."""
         if target.info.ephemeral or not target.ready:
             raise InvalidInput("the host is ephemeral, cordoned or unhealthy; see `mesos-actor hosts`")
 
@@ -235,7 +235,7 @@ class VolumeMoves(TermPart):
     @timer(TIMER)
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self.cluster.flush()
-        self._keep_rooms(ctx)
+        self._keep_capacity(ctx)
         for agent, known in list(self._watches.items()):
             watches = {move.move_id: known.get(move.move_id, _Watch(ctx.now_us)) for move in agent.moves}
             self._watches[agent] = watches
@@ -251,23 +251,23 @@ class VolumeMoves(TermPart):
         if self._watches:
             self.timers.arm(ctx, TIMER, PASS_US)
 
-    def _keep_rooms(self, ctx: Context) -> None:
-        """Keep the services' rooms on the targets, until their tasks are there."""
-        rooms: dict[FrameworkId, list[KeptRoom]] = {}
+    def _keep_capacity(self, ctx: Context) -> None:
+        """Keep the services' capacity on the targets, until their tasks are there."""
+        capacities: dict[FrameworkId, list[KeptRoom]] = {}
         for agent, watches in self._watches.items():
             for move in agent.moves if self.cluster.agents.get(agent.agent_id) is agent else ():
                 is_stalled = move.move_id in watches and ctx.now_us - watches[move.move_id].heard_us > START_US
                 if move.is_source or is_stalled:
                     continue
-                for room in rooms_without_tasks(move, _tasks_of(agent, move)):
-                    kept = KeptRoom(agent.agent_id, room.resources, is_due=not move.is_locked)
-                    if room.framework_id in self.cluster.services:
-                        rooms.setdefault(room.framework_id, []).append(kept)
+                for capacity in capacities_without_tasks(move, _tasks_of(agent, move)):
+                    kept = KeptRoom(agent.agent_id, capacity.resources, is_due=not move.is_locked)
+                    if capacity.framework_id in self.cluster.services:
+                        capacities.setdefault(capacity.framework_id, []).append(kept)
 
-        for framework_id in self._rooms | rooms:
-            if rooms.get(framework_id) != self._rooms.get(framework_id):
-                self._on_rooms(ctx, framework_id, rooms.get(framework_id, ()))
-        self._rooms = rooms
+        for framework_id in self._capacities | capacities:
+            if capacities.get(framework_id) != self._capacities.get(framework_id):
+                self._on_kept_capacity(ctx, framework_id, capacities.get(framework_id, ()))
+        self._capacities = capacities
 
     def _advance(self, ctx: Context, agent: AgentEntry, move: VolumeMove, watch: _Watch) -> None:
         peer = self.cluster.agents.get(move.peer)
@@ -281,7 +281,7 @@ class VolumeMoves(TermPart):
             awaits_start = move.phase == "sent" and watch.has_stopped_users and silent_us < START_US
             if not (awaits_start and peer is not None and not _is_in_use(peer, move)):
                 watch.heard_us = ctx.now_us
-                if watch.lacks_room_since_us:
+                if watch.lacks_capacity_since_us:
                     _set_note(agent, move, "")
                 self._take_step(ctx, agent, move, step)
         elif move.phase == "sending" and silent_us > AWAY_US:
@@ -298,12 +298,12 @@ class VolumeMoves(TermPart):
             self._cancel(ctx, source, move, f"{target.info.hostname}: {received.error}")
         elif not target.ready:
             self._cancel(ctx, source, move, f"{target.info.hostname} takes no tasks any more")
-        elif problem := self._await_rooms(ctx, source, move, watch):
-            self._cancel(ctx, source, move, f"{target.info.hostname} has no room {problem}")
-        elif 0 < watch.held_since_us < ctx.now_us - ROOM_WAIT_MINUTES * 60 * SECOND_US:
-            self._cancel(ctx, source, move, f"too few other copies were ready for {ROOM_WAIT_MINUTES} minutes")
+        elif problem := self._await_capacity(ctx, source, move, watch):
+            self._cancel(ctx, source, move, f"{target.info.hostname} has no free capacity {problem}")
+        elif 0 < watch.held_since_us < ctx.now_us - CAPACITY_WAIT_MINUTES * 60 * SECOND_US:
+            self._cancel(ctx, source, move, f"too few other copies were ready for {CAPACITY_WAIT_MINUTES} minutes")
         elif not (sent.digest and received.digest):
-            if received.is_ready and not watch.lacks_room_since_us and self._may_stop_users(ctx, source, move, watch):
+            if received.is_ready and not watch.lacks_capacity_since_us and self._may_stop_users(ctx, source, move, watch):
                 watch.has_stopped_users |= self._stop_users(ctx, source, move)
             ctx.send(source.address, PollTransfer(self.term.number, received))
             ctx.send(target.address, PollTransfer(self.term.number, sent))
@@ -313,21 +313,21 @@ class VolumeMoves(TermPart):
         else:
             self._cancel(ctx, source, move, f"the copy on {target.info.hostname} differs from the original")
 
-    def _await_rooms(self, ctx: Context, source: AgentEntry, move: VolumeMove, watch: _Watch) -> str:
-        """Note whether the target lacks room. Returns why the move cannot wait for that; empty if it can."""
-        if has_rooms(self.cluster, move):
-            if watch.lacks_room_since_us:
+    def _await_capacity(self, ctx: Context, source: AgentEntry, move: VolumeMove, watch: _Watch) -> str:
+        """Note whether the target lacks capacity. Returns why the move cannot wait for that; empty if it can."""
+        if has_capacity(self.cluster, move):
+            if watch.lacks_capacity_since_us:
                 _set_note(source, move, "")
-            watch.lacks_room_since_us = 0
+            watch.lacks_capacity_since_us = 0
             return ""
 
-        if not watch.lacks_room_since_us:
-            watch.lacks_room_since_us = ctx.now_us
+        if not watch.lacks_capacity_since_us:
+            watch.lacks_capacity_since_us = ctx.now_us
             _set_note(source, move, "waiting for tasks on the new host to end; the service runs meanwhile")
-        if rooms_without_tasks(move, _tasks_of(source, move)):
+        if capacities_without_tasks(move, _tasks_of(source, move)):
             return "yet, and a service that uses the volume must start again"
-        if ctx.now_us - watch.lacks_room_since_us > ROOM_WAIT_MINUTES * 60 * SECOND_US:
-            return f"after {ROOM_WAIT_MINUTES} minutes; stop tasks there, or choose another host"
+        if ctx.now_us - watch.lacks_capacity_since_us > CAPACITY_WAIT_MINUTES * 60 * SECOND_US:
+            return f"after {CAPACITY_WAIT_MINUTES} minutes; stop tasks there, or choose another host"
         return ""
 
     def _refused_stop(self, ctx: Context, tasks: Sequence[TaskEntry]) -> Decision | None:
@@ -426,7 +426,7 @@ def _tasks_of(agent: AgentEntry, move: VolumeMove) -> list[TaskEntry]:
 
 def _is_in_use(agent: AgentEntry, move: VolumeMove) -> bool:
     tasks = _tasks_of(agent, move)
-    return any(task.state is TaskState.RUNNING for task in tasks) and not rooms_without_tasks(move, tasks)
+    return any(task.state is TaskState.RUNNING for task in tasks) and not capacities_without_tasks(move, tasks)
 
 
 def _companions(cluster: ClusterState, agent: AgentEntry, volume: Resource) -> list[Resource]:

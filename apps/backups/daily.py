@@ -43,7 +43,7 @@ async def back_up(client: Client, plan: BackupPlan) -> Path:
         draft.unlink(missing_ok=True)
 
     if not path.exists():
-        _check_room(plan, len(registry.data))
+        _check_space(plan, len(registry.data))
         try:
             await _write_whole(client, plan, path, registry.data, registry.source)
         except (MesosActorError, OSError) as error:
@@ -66,7 +66,7 @@ async def _write_whole(client: Client, plan: BackupPlan, path: Path, registry: b
         writer = BackupWriter(file, registry)
 
         def add(rows: HistoryRows) -> None:
-            _check_room(plan)
+            _check_space(plan)
             writer.add(rows)
 
         await fetch_history(client, master, add)
@@ -79,7 +79,7 @@ def _delete_oldest(plan: BackupPlan, pattern: str, todays: Path) -> None:
         old.unlink(missing_ok=True)
 
 
-def _check_room(plan: BackupPlan, needed_bytes: int = 0) -> None:
+def _check_space(plan: BackupPlan, needed_bytes: int = 0) -> None:
     disk = shutil.disk_usage(plan.directory)
     if disk.free - needed_bytes < min(plan.low_bytes, disk.total // 5):
         raise OSError(errno.ENOSPC, "the disk is nearly full")

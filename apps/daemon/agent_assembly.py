@@ -67,11 +67,11 @@ CONTAINERIZERS_FILE = "containerizers"
 """Names the agent's additional containerizers, if it has any, for `stop`."""
 
 
-def open_agents_store(path: Path, launcher: Path, make_room: Callable[[], bool] = lambda: False) -> SqliteStore:
+def open_agents_store(path: Path, launcher: Path, make_space: Callable[[], bool] = lambda: False) -> SqliteStore:
     """Open an agent's store. `launcher` is the directory of its launcher. Raises DiskFull or StorageError. If the store
     is corrupt, the error lists the running containers and explains how to start with a new store."""
     try:
-        return SqliteStore(path, make_room)
+        return SqliteStore(path, make_space)
     except StoreDamaged as error:
         running = running_in(str(launcher))
         shown = ", ".join(running[:NAMED]) + (f" and {len(running) - NAMED} more" if len(running) > NAMED else "")
@@ -79,16 +79,16 @@ def open_agents_store(path: Path, launcher: Path, make_room: Callable[[], bool] 
         raise StorageError(f"{error}, as `start --as agent --replace` does; {what}") from None
 
 
-def replaced_store(path: Path, make_room: Callable[[], bool] = lambda: False) -> SqliteStore:
+def replaced_store(path: Path, make_space: Callable[[], bool] = lambda: False) -> SqliteStore:
     """Create a store at `path` to replace a missing or unusable one, which is renamed and kept. Raises ConfigError if
     the existing store is intact, StorageError if it is in use, or DiskFull."""
     try:
-        store = SqliteStore(path, make_room)
+        store = SqliteStore(path, make_space)
     except DiskFull:
         raise
     except StorageError:
         _set_aside(path)
-        return SqliteStore(path, make_room)
+        return SqliteStore(path, make_space)
     if store.is_empty():
         return store
     store.close()

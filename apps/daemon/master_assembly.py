@@ -267,7 +267,7 @@ class MasterAssembly:
 
     def _results_database(self, _outlet: object) -> FileDatabase:
         def low_bytes() -> int:
-            return 2 * LOW_FACTOR * self.config.master.disk_low_bytes  # it leaves room for the history
+            return 2 * LOW_FACTOR * self.config.master.disk_low_bytes  # it leaves space for the history
 
         return FileDatabase(self._directory / "results", low_bytes, "results.db")
 

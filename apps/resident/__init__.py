@@ -6,7 +6,7 @@ The program that a user starts is the *front*. It hands its command to the *resi
 |---|---|---|
 | `front` | the front | which commands are handed over; passing signals on; the exit |
 | `address` | the front | the socket's name, which tells a user's residents apart |
-| `start`, `room` | a front that finds no resident | when a resident starts, and whether the limits allow one |
+| `start`, `headroom` | a front that finds no resident | when a resident starts, and whether the limits allow one |
 | `peers`, `request` | both ends | who is trusted, and what is said |
 | `server`, `installation`, `programs` | the resident | its life, and what it has loaded |
 | `worker` | the worker | taking the front's place |

@@ -140,7 +140,7 @@ def authenticate(link: _socket.socket, ours: list[object]) -> Process:
 def _exchange(link: _socket.socket, number: int) -> tuple[int, int]:
     """Send a number. Returns the peer's number, and the pid of its sender. Raises OSError."""
     link.send(number.to_bytes(_NUMBER_BYTES))
-    # There is room for the credentials alone, so the kernel drops any descriptors.
+    # There is space for the credentials alone, so the kernel drops any descriptors.
     data, ancillary, _, _ = link.recvmsg(_NUMBER_BYTES, _socket.CMSG_SPACE(_CREDENTIALS_BYTES))
     for _, kind, content in ancillary:
         if kind == _socket.SCM_CREDENTIALS and len(data) == _NUMBER_BYTES:

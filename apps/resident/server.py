@@ -1,7 +1,7 @@
 """The resident: loads the commands, and forks a worker for each front.
 
 It never reads from a connection, and opens no key. So no worker finds anything of an earlier command in its memory.
-It has no thread, and ends when it is idle, when its installation changes, or when its cgroup runs out of room.
+It has no thread, and ends when it is idle, when its installation changes, or when its cgroup runs out of headroom.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import signal
 import socket
 import time
 
-from mesos_actor.apps.resident import peers, programs, room
+from mesos_actor.apps.resident import peers, programs, headroom
 from mesos_actor.apps.resident.installation import Installation
 
 IDLE_S = 300.0
 LOOK_S = 0.5
-"""The interval between looks at the room that a cgroup with limits has."""
+"""The interval between looks at the headroom that a cgroup with limits has."""
 UNLIMITED_LOOK_S = 20.0
 MAX_WORKERS = 256
 """Further commands run by themselves."""
@@ -39,7 +39,7 @@ class Resident:
         self._listener = listener
         self._links: dict[int, socket.socket] = {}
         """A worker's pid -> its connection, on which we report an end that the worker cannot."""
-        self._look_s = UNLIMITED_LOOK_S if room.has_room(room.UNLIMITED) else LOOK_S
+        self._look_s = UNLIMITED_LOOK_S if headroom.has_headroom(headroom.UNLIMITED) else LOOK_S
         self._used_s = self._looked_s = time.monotonic()
         self._wakeup, self._waker = socket.socketpair()
 
@@ -87,7 +87,7 @@ class Resident:
         if now_s - self._looked_s < self._look_s:
             return True
         self._looked_s = now_s
-        return now_s - self._used_s < IDLE_S and room.has_room(room.TO_STAY)
+        return now_s - self._used_s < IDLE_S and headroom.has_headroom(headroom.TO_STAY)
 
     def _accept(self) -> socket.socket | None:
         """Fork a worker for the next front. Returns its connection in the worker, and None in the resident."""

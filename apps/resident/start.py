@@ -13,7 +13,7 @@ import struct
 import sys
 import time
 
-from mesos_actor.apps.resident import address, peers, room
+from mesos_actor.apps.resident import address, peers, headroom
 
 REPEATED_WITHIN_S = 10.0
 """A command starts a resident if the previous command began at most this long ago."""
@@ -30,7 +30,7 @@ _RECORDS = 64
 
 def start_if_repeated(name: bytes, inherited: list[int]) -> None:
     """Note a command that has found no resident at `name`, and start one if that is due. Raises OSError."""
-    if _note_command(name) and room.has_room(room.TO_START):
+    if _note_command(name) and headroom.has_headroom(headroom.TO_START):
         start(name, inherited)
 
 

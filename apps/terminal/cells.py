@@ -13,7 +13,7 @@ MEBIBYTE_RESOURCES = ("mem", "disk")
 
 
 class Quantity(str):
-    """The text of a number. A table sorts it by `value`, and draws a bar for `fraction` (0 to 1) if there is room."""
+    """The text of a number. A table sorts it by `value`, and draws a bar for `fraction` (0 to 1) if there is space."""
 
     value: float
     fraction: float | None

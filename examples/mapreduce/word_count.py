@@ -101,11 +101,11 @@ class WordCount(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         for offer in offers:
-            room = self.worker.room_in(offer)
+            free = self.worker.room_in(offer)
             tasks = []
-            while (share := room.take(self.each)) and (unit := self.choose_unit(offer)):
+            while (share := free.take(self.each)) and (unit := self.choose_unit(offer)):
                 tasks.append(self.make_attempt(unit, offer.hostname, share))
-                room -= share
+                free -= share
             self.accept(offer, tasks, refuse_s=1)
         self.declare()
 

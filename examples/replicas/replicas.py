@@ -70,20 +70,20 @@ class Replicas(Framework):
 
     def plan(self, offer: Offer) -> list[Launch | ResourceOperation]:
         volume = offer.resources.volumes("replica")
-        room = offer.resources.reserved(offer.role).take(EACH)
+        reserved = offer.resources.reserved(offer.role).take(EACH)
         is_home = offer.agent_id in self.homes
         is_short = len(self.homes.keys() - self.leaving) < self.size
         if not is_home and (not is_short or offer.unavailability):
-            return [unreserve(room)] if room else []
+            return [unreserve(reserved)] if reserved else []
         if self.homes.get(offer.agent_id):
             return []
 
         # Any operation can be lost, so the offer says which ones are still needed.
         steps = []
         free = offer.resources.unreserved()
-        if not room and free.contains(EACH):
+        if not reserved and free.contains(EACH):
             steps.append(reserve(EACH, offer.role))
-            room = steps[-1].result
+            reserved = steps[-1].result
         disk = offer.resources.reserved(offer.role).take(DISK)
         if not volume and not disk and free.contains(DISK):
             steps.append(reserve(DISK, offer.role))
@@ -91,10 +91,10 @@ class Replicas(Framework):
         if not volume and disk:
             steps.append(create_volume(disk, "replica", path="data"))
             volume = steps[-1].result
-        if not room or not volume:
+        if not reserved or not volume:
             return []
 
-        task = command_task(f"replica.{self.rng.getrandbits(48):x}", self.command, room + volume)
+        task = command_task(f"replica.{self.rng.getrandbits(48):x}", self.command, reserved + volume)
         self.homes[offer.agent_id] = task.task_id
         self.save()
         return [*steps, Launch((task,))]

@@ -6,7 +6,7 @@
 4. After that, a handle's part stays until its sender has released it or falls silent. Any other part is **spare**, and
    stays for SPARE_S, in case the next call has the same value.
 5. Parts that no call needs give way to a value that would not fit otherwise. They can be fetched again.
-6. Other workers take room during a fetch. So the room is measured again as parts are claimed, and a value that no
+6. Other workers take space during a fetch. So the space is measured again as parts are claimed, and a value that no
    longer fits leaves at once, for the sake of the others.
 7. A kept part is **pinned**: the program has no copy, so only the program's word releases the part.
 
@@ -45,8 +45,8 @@ MAX_TRANSFERS = 32
 """Limit on the parts that are fetched from one sender at a time."""
 LOOK_AGAIN_S = 0.02
 """The interval of the looks for a part that another worker fetches."""
-ROOM_CHECKS = 8
-"""About how often the room is measured during a call's fetch. Each measurement looks at all parts on the host."""
+SPACE_CHECKS = 8
+"""About how often the space is measured during a call's fetch. Each measurement looks at all parts on the host."""
 POLL_S = 2.0
 MAX_UNANSWERED_POLLS = 30
 SPARE_S = 30.0
@@ -85,8 +85,8 @@ class Store(Protocol):
     def release(self, part: Part) -> None:
         """Give up a held or claimed part. The part leaves the host with its last holder."""
 
-    def room_bytes(self, parts: list[Part]) -> int:
-        """Return the room for `parts`, including what they have taken already."""
+    def free_bytes(self, parts: list[Part]) -> int:
+        """Return the space for `parts`, including what they have taken already."""
         ...
 
     def place(self) -> Place | None:
@@ -128,13 +128,13 @@ class Source:
         self.transfers: dict[bytes, _Transfer] = {}
         self.unanswered_polls = 0
 
-    def has_room(self) -> bool:
+    def has_space(self) -> bool:
         """Whether another transfer may begin."""
         if len(self.transfers) >= MAX_TRANSFERS:
             return False
         if self.can_write:
             return size_of(transfer.part for transfer in self.transfers.values()) < DIRECT_BYTES
-        return self.flow.has_room(self.flow.open_bytes)
+        return self.flow.has_space(self.flow.open_bytes)
 
 
 class _Need(msgspec.Struct, eq=False):
@@ -146,7 +146,7 @@ class _Need(msgspec.Struct, eq=False):
     on_ready: Callable[[str], None]
     size_bytes: int
     claimed: set[Part] = set()
-    #: What was claimed since the room was last measured.
+    #: What was claimed since the space was last measured.
     unchecked_bytes: int = 0
     error: str = ""
 
@@ -185,7 +185,7 @@ class Inbox:
         try:
             need.missing = {part: None for part in manifest.parts if not self._hold(part, now_s)}
             if need.missing:
-                self._make_room(need)
+                self._make_space(need)
         except OSError as error:
             need.error = self._describe_failure(need, error)
 
@@ -303,7 +303,7 @@ class Inbox:
                 continue
             if self._hold(part, now_s):
                 del need.missing[part]
-            elif not source.has_room():
+            elif not source.has_space():
                 break
             elif self.store.claim(part):
                 self._transfers_begun += 1
@@ -314,7 +314,7 @@ class Inbox:
                 self._ask(source, transfer, now_s)
 
         if need.unchecked_bytes and not need.missing:
-            self._make_room(need)
+            self._make_space(need)
         if need.missing and not source.transfers:
             self.due_s = min(self.due_s, now_s + LOOK_AGAIN_S)
 
@@ -371,7 +371,7 @@ class Inbox:
             transfer.download.close()
         self.store.release(transfer.part)
 
-    # -- room ---------------------------------------------------------------------------------------------------------
+    # -- space ---------------------------------------------------------------------------------------------------------
 
     def _unneeded(self) -> dict[Part, _Held]:
         needed = {part for need in self._needs.values() for part in need.manifest.parts}
@@ -385,10 +385,10 @@ class Inbox:
     def _note_claim(self, need: _Need, part: Part) -> None:
         need.claimed.add(part)
         need.unchecked_bytes += part.size_bytes
-        if need.unchecked_bytes * ROOM_CHECKS >= need.size_bytes:
-            self._make_room(need)
+        if need.unchecked_bytes * SPACE_CHECKS >= need.size_bytes:
+            self._make_space(need)
 
-    def _make_room(self, need: _Need) -> None:
+    def _make_space(self, need: _Need) -> None:
         need.unchecked_bytes = 0
         spare = [part for part, held in self._unneeded().items() if held.owner is None]
         spare.sort(key=lambda part: self._held[part].used_s)
@@ -399,12 +399,12 @@ class Inbox:
                 self._evict([part])
 
         parts = list(dict.fromkeys(need.manifest.parts))
-        if need.size_bytes <= self.store.room_bytes(parts):
+        if need.size_bytes <= self.store.free_bytes(parts):
             return
         self._evict(list(self._unneeded()))
-        room_bytes = self.store.room_bytes(parts)
-        if need.size_bytes > room_bytes:
-            need.error = no_space_text(need.size_bytes, room_bytes, self.store)
+        free_bytes = self.store.free_bytes(parts)
+        if need.size_bytes > free_bytes:
+            need.error = no_space_text(need.size_bytes, free_bytes, self.store)
 
     def _describe_failure(self, need: _Need, error: OSError) -> str:
         size = _mib(need.size_bytes)
@@ -438,7 +438,7 @@ class Inbox:
 def no_space_text(size_bytes: int, space_bytes: int, store: Store) -> str:
     """Return the error for values that do not fit into `store`."""
     return (
-        f"the call's large values need {_mib(size_bytes)}, and {store.describe()} has room for {_mib(space_bytes)}; "
+        f"the call's large values need {_mib(size_bytes)}, and {store.describe()} has space for {_mib(space_bytes)}; "
         "send less at once, drop handles that you no longer need, or free space there"
     )
 

@@ -126,7 +126,7 @@ class Sender(Generic[C]):
         return len(self.window) <= MAX_WINDOW_CALLS // 2 and self._window_us <= WINDOW_US // 2
 
     def fits(self, size_bytes: int, expected_us: int) -> bool:
-        """Whether the window and the next batch have room for such a call. An empty window has room for any call."""
+        """Whether the window and the next batch have space for such a call. An empty window has space for any call."""
         return not self.window or (
             len(self.window) < MAX_WINDOW_CALLS
             and self._window_us + expected_us <= WINDOW_US

@@ -22,7 +22,7 @@ from mesos_actor.protocol.errors import InvalidInput
 INLINE_BYTES = 512 << 10
 """A call up to this size travels whole."""
 MAX_VALUE_BYTES = (1 << 30) + (1 << 20)
-"""Limit on a call, a result and the value of a `put`: 1 GiB of data, and room for its encoding."""
+"""Limit on a call, a result and the value of a `put`: 1 GiB of data, and space for its encoding."""
 MIN_BUFFER_BYTES = 64 << 10
 """A shorter buffer stays in its encoding, since a copy costs less than a file."""
 PART_BYTES = 256 << 10

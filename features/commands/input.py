@@ -24,8 +24,8 @@ PROBE_BYTES = 4 << 10
 """Size of the chunk that probes a full pipe; small, so that a slow reader costs little."""
 REPEATABLE_BYTES = 1 << 20
 """Buffer size for an input that cannot be read twice."""
-ROOM_LEAST_S = 0.005
-"""The first wait for room in the task's pipe; it doubles up to MAX_POLL_S."""
+SPACE_WAIT_LEAST_S = 0.005
+"""The first wait for space in the task's pipe; it doubles up to MAX_POLL_S."""
 TELL_AFTER = 5
 """Refusals are reported after this many in a row."""
 
@@ -114,8 +114,8 @@ class Feeder:
         self._sent = 0
         self._piece_bytes = 0
         #: The estimated free space in the pipe, and the retry delay if there was less.
-        self._room_bytes = PIECE_BYTES
-        self._room_waits_s = Backoff(ROOM_LEAST_S, MAX_POLL_S)
+        self._free_bytes = PIECE_BYTES
+        self._space_waits_s = Backoff(SPACE_WAIT_LEAST_S, MAX_POLL_S)
         self._refusals = 0
         self._flow = Flow()
 
@@ -147,7 +147,7 @@ class Feeder:
             return
 
         self._flow.lose(self._sent)  # unless it was answered
-        piece = self.window.piece(self.taken_bytes, min(self._room_bytes, self._flow.window_bytes))
+        piece = self.window.piece(self.taken_bytes, min(self._free_bytes, self._flow.window_bytes))
         if piece is not None:
             data, is_last = piece
             self._sent += 1
@@ -202,13 +202,13 @@ class Feeder:
     def _continue(self, taken: int) -> None:
         """Send more at once if the whole chunk was accepted; otherwise later, and only as much as fitted."""
         if taken > 0:
-            self._room_waits_s.reset()
+            self._space_waits_s.reset()
         if taken == self._piece_bytes:
-            self._room_bytes = min(PIECE_BYTES, 2 * self._room_bytes)
+            self._free_bytes = min(PIECE_BYTES, 2 * self._free_bytes)
             self.send()
         else:
-            self._room_bytes = max(PROBE_BYTES, taken)
-            self._framework.set_timer(FEED, self._room_waits_s.next())
+            self._free_bytes = max(PROBE_BYTES, taken)
+            self._framework.set_timer(FEED, self._space_waits_s.next())
 
     def _fail(self, attempt: Attempt, why: str) -> None:
         self.stop()

@@ -127,7 +127,7 @@ class Reads:
             _drop_ahead(cursor)
         if not cursor.ahead:
             self._ask(cursor, flow, range(offset_bytes, offset_bytes + flow.piece_bytes))
-        while flow.has_room(ahead_bytes := cursor.ahead[-1].piece.stop - offset_bytes):
+        while flow.has_space(ahead_bytes := cursor.ahead[-1].piece.stop - offset_bytes):
             piece = cursor.position.next_range(ahead_bytes, flow.piece_bytes)
             if not piece:
                 break

@@ -33,7 +33,7 @@ class MemoryQuestion(NamedTuple):
     needs: Needs
     """The task with `least_mib`, and all that runs beside the task: its sidecars, or a call's worker."""
     least_mib: int
-    """A hundredth of a core still needs room for a program."""
+    """A hundredth of a core still needs memory for a program."""
     limit_mib: int | None = None
 
     def default_mib(self, rows: Sequence[Mapping[str, Any]]) -> int:

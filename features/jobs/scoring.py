@@ -172,7 +172,7 @@ class Placement:
                 return problem
         return None
 
-    def has_room_at(self, site: Site) -> bool:
+    def has_capacity_at(self, site: Site) -> bool:
         """Whether one more task at the site stays within every UNIQUE and MAX_PER.
 
         Args:

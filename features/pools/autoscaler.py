@@ -269,8 +269,8 @@ class Autoscaler(HostSupply):
         Such a host counts towards `max`, so its own job might otherwise wait for ever."""
         pool = life.pool
         names = [host.name for host in life.hosts if host.phase == "running"]
-        has_room = sum(_is_staying(agents.get(name)) for name in names) < pool.max_hosts
-        if pool.name not in self._needs.lacking or not has_room or any(map(self._is_being_drained, names)):
+        is_below_limit = sum(_is_staying(agents.get(name)) for name in names) < pool.max_hosts
+        if pool.name not in self._needs.lacking or not is_below_limit or any(map(self._is_being_drained, names)):
             return
 
         for name in names:

@@ -136,8 +136,8 @@ class Lifecycle:
     def begin_due_calls(self, now_us: int) -> list[CallProvider]:
         """Return the terminations and the list that are due."""
         due = [host.name for host in self.hosts if self._needs_termination(host, now_us)]
-        room = MAX_CALLS - self.count_pending("terminate")
-        calls = [self.begin_call("terminate", name, now_us) for name in due[:room]]
+        allowed_count = MAX_CALLS - self.count_pending("terminate")
+        calls = [self.begin_call("terminate", name, now_us) for name in due[:allowed_count]]
         if LISTING not in self._pending and now_us >= self.next_list_us():
             calls.append(self.begin_call("list", "", now_us))
         return calls
@@ -299,8 +299,8 @@ class Lifecycle:
     def find_strays(self, agents: Mapping[str, AnyAgent], now_us: int) -> list[PoolHost]:
         """Return records for the listed hosts that have none. One whose agent may still return gets time for that."""
         unknown = sorted((self._listed or frozenset()) - {host.name for host in self.hosts})
-        room = MAX_POOL_HOSTS - len(self.hosts)
-        return [PoolHost(name, "running" if name in agents else "starting", now_us, now_us) for name in unknown[:room]]
+        allowed_count = MAX_POOL_HOSTS - len(self.hosts)
+        return [PoolHost(name, "running" if name in agents else "starting", now_us, now_us) for name in unknown[:allowed_count]]
 
 
 def _is_connected(agent: AnyAgent) -> bool:

@@ -8,7 +8,7 @@ from functools import partial
 from typing import NamedTuple
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.master_parts.inspection.demand import QuotaRoom, Unmet, waiting_work
+from mesos_actor.actors.master_parts.inspection.demand import FreeQuota, Unmet, waiting_work
 from mesos_actor.actors.master_parts.inspection.queries import View
 from mesos_actor.actors.master_parts.inspection.supply import HostWait
 from mesos_actor.features.pools.lifecycle import Lifecycle
@@ -70,12 +70,12 @@ class Needs:
             return
 
         sources = _make_sources(view, states)
-        rooms = _measure_rooms(view, states, sources, waiting)
-        for room in rooms:
-            if room.info.hostname in self.kept:
-                room.kind = "busy"
+        planned_hosts = _measure_hosts(view, states, sources, waiting)
+        for planned_host in planned_hosts:
+            if planned_host.info.hostname in self.kept:
+                planned_host.kind = "busy"
 
-        plan = CapacityPlan(rooms, QuotaRoom(view), partial(count_peers, view))
+        plan = CapacityPlan(planned_hosts, FreeQuota(view), partial(count_peers, view))
         obstacles = {life.pool.name: _obstacle_of(life, state) for life, state in states.items()}
         unused: list[tuple[FrameworkId, str]] = []
         for work in waiting:
@@ -87,9 +87,9 @@ class Needs:
                 text = f"hosts of the pool {too_brief[0].pool.name} end before its default time limit; ask for less"
                 self.waits.setdefault(work.framework_id, HostWait(text, is_starting=False))
 
-            if not any(room.is_coming for room in outcome.rooms):
-                idle = (room for room in outcome.rooms if idle_since_us.get(room.info.hostname, now_us) < now_us)
-                unused += ((work.framework_id, room.pool) for room in idle if room.kind == "open")
+            if not any(planned_host.is_coming for planned_host in outcome.planned_hosts):
+                idle = (planned_host for planned_host in outcome.planned_hosts if idle_since_us.get(planned_host.info.hostname, now_us) < now_us)
+                unused += ((work.framework_id, planned_host.pool) for planned_host in idle if planned_host.kind == "open")
         self._bar_jobs(unused, now_us)
 
     def lift_bars(self, pool: str) -> None:
@@ -111,11 +111,11 @@ class Needs:
         self, work: Unmet, outcome: PlannedPlacement, obstacles: Mapping[str, str], now_us: int
     ) -> None:
         job = work.framework_id
-        self.kept.update(room.info.hostname for room in outcome.rooms)
+        self.kept.update(planned_host.info.hostname for planned_host in outcome.planned_hosts)
         if outcome.lacking is not None:
             self.lacking.add(outcome.lacking.pool.name)
 
-        coming = [room for room in outcome.rooms if room.is_coming]
+        coming = [planned_host for planned_host in outcome.planned_hosts if planned_host.is_coming]
         if coming:
             hosts = "a host is starting" if len(coming) == 1 else f"a host is starting, and {len(coming) - 1} more,"
             self.waits[job] = HostWait(f"{hosts} in the pool {coming[0].pool}", is_starting=True)
@@ -123,12 +123,12 @@ class Needs:
             self.waits.setdefault(job, HostWait(obstacles[outcome.lacking.pool.name], is_starting=False))
 
         waited_ms = (now_us - self.waiting_since_us[job]) // 1_000
-        due = [room for room in outcome.new_rooms if waited_ms >= room.start_after_ms]
+        due = [planned_host for planned_host in outcome.new_hosts if waited_ms >= planned_host.start_after_ms]
         if not work.is_gang:
-            for room in due:
-                self.launches[room.pool].append(HostLaunch(1))
-        elif due == outcome.new_rooms:
-            for pool, count in Counter(room.pool for room in due).items():
+            for planned_host in due:
+                self.launches[planned_host.pool].append(HostLaunch(1))
+        elif due == outcome.new_hosts:
+            for pool, count in Counter(planned_host.pool for planned_host in due).items():
                 self.launches[pool].append(HostLaunch(count, job))
 
     def _bar_jobs(self, unused: Sequence[tuple[FrameworkId, str]], now_us: int) -> None:
@@ -173,7 +173,7 @@ def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[Poo
     return sorted(sources, key=rank)
 
 
-def _measure_rooms(
+def _measure_hosts(
     view: View, states: Mapping[Lifecycle, PoolState], sources: Sequence[PoolSupply], waiting: Sequence[Unmet]
 ) -> list[PlannedHost]:
     """Lasting hosts come first, and starting ones last."""
@@ -184,11 +184,11 @@ def _measure_rooms(
         agents = [agent for agent in agents if agent.info.hostname in pool_of or is_kept_on_a_guess(view, agent)]
 
     measured = (measure_agent(view, agent, pool_of.get(agent.info.hostname, "")) for agent in agents)
-    rooms = [room for room in measured if room is not None]
+    planned_hosts = [planned_host for planned_host in measured if planned_host is not None]
     for source in sources:
         starting = (host for host in hosts[source.pool.name] if host.phase == "starting")
-        rooms += (source.make_room(host.name, "starting") for host in starting)
-    return rooms
+        planned_hosts += (source.plan_host(host.name, "starting") for host in starting)
+    return planned_hosts
 
 
 def _obstacle_of(life: Lifecycle, state: PoolState) -> str:

@@ -14,8 +14,8 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint, Operator
-from mesos_actor.actors.master_parts.inspection.demand import QuotaRoom, Unmet
-from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, Room, Window, fit
+from mesos_actor.actors.master_parts.inspection.demand import FreeQuota, Unmet
+from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, Request, FreeCapacity, Window, fit
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.hosts import POOL_ATTRIBUTE, Pool
 from mesos_actor.protocol.messages.values import AgentInfo, Demand
@@ -32,7 +32,7 @@ class PlannedHost(msgspec.Struct, eq=False):
     info: AgentInfo
     kind: Literal["busy", "open", "starting", "new"]
     """`busy`: a waiting task would have been offered it, so only a gang counts on it. `open`: a pool's host that has
-    just joined or is idle, or any host whose room is kept on a guess."""
+    just joined or is idle, or any host whose capacity is kept on a guess."""
     free: Counter[str]
     """Thousandths of each scalar."""
     free_ports: Ranges
@@ -63,17 +63,17 @@ class PlannedHost(msgspec.Struct, eq=False):
 
         spec = self.spec
         windows = () if self.left_ms is None else (Window(self.left_ms * 1_000, is_host_end=True),)
-        return fit(request, spec, self._room(request, spec), peers, windows).count
+        return fit(request, spec, self._free_capacity(request, spec), peers, windows).count
 
-    def _room(self, request: Request, spec: HostSpec) -> Room:
+    def _free_capacity(self, request: Request, spec: HostSpec) -> FreeCapacity:
         """Each request counts its own kinds of scalars, so those are kept by name."""
         usable = self.info.resources.for_role(request.demand.role)
         free = tuple(min(self.free[name], usable.scalar(name)) for name in request.kinds.index)
         taken_ports = ranges.union(ranges.subtract(spec.ports, self.free_ports), self.unlisted_ports)
-        room = Room(free, taken_ports, ranges.size(self.free_ports), ALL_SLOTS - self.taken_slots)
+        capacity = FreeCapacity(free, taken_ports, ranges.size(self.free_ports), ALL_SLOTS - self.taken_slots)
         for _, load in self.planned:
-            room -= replace(load, vector=request.kinds.zero)
-        return room
+            capacity -= replace(load, vector=request.kinds.zero)
+        return capacity
 
     def _would_waste_gpus(self, request: Request) -> bool:
         """GPUs cost too much to be rented for their cpus."""
@@ -84,7 +84,7 @@ class PlannedHost(msgspec.Struct, eq=False):
     def add_tasks(self, request: Request, count: int) -> None:
         """Deduct so many tasks."""
         spec = self.spec
-        load = request.load_on(spec, self._room(request, spec), count)
+        load = request.load_on(spec, self._free_capacity(request, spec), count)
         self.planned.append((request, load))
         self.free.subtract(dict(zip(request.kinds.index, load.vector, strict=True)))
 
@@ -103,7 +103,7 @@ class PoolSupply(msgspec.Struct, eq=False):
     hosts_left: int
     """How many it may start now."""
 
-    def make_room(self, name: str, kind: Literal["starting", "new"]) -> PlannedHost:
+    def plan_host(self, name: str, kind: Literal["starting", "new"]) -> PlannedHost:
         empty = self.empty
         info = replace(empty.info, hostname=name)
         return replace(empty, info=info, kind=kind, free=empty.free.copy(), planned=list(empty.planned))
@@ -114,7 +114,7 @@ class PoolSupply(msgspec.Struct, eq=False):
 
 
 class _Part(NamedTuple):
-    room: PlannedHost
+    planned_host: PlannedHost
     demand: Demand
     tasks: int
 
@@ -122,30 +122,30 @@ class _Part(NamedTuple):
 class PlannedPlacement(NamedTuple):
     """Where the plan has put some work."""
 
-    rooms: list[PlannedHost]
-    new_rooms: list[PlannedHost]
+    planned_hosts: list[PlannedHost]
+    new_hosts: list[PlannedHost]
     """Those of them that were added for it."""
     lacking: PoolSupply | None = None
     """A pool that could hold more of it, but may not start enough hosts."""
 
 
 class CapacityPlan:
-    """Takes work piece by piece. `rooms` are tried in their order.
+    """Takes work piece by piece. `planned_hosts` are tried in their order.
 
     `count_peers` returns, for each demand of some work, where the tasks run that its relations count.
     """
 
     def __init__(
-        self, rooms: Sequence[PlannedHost], quota: QuotaRoom, count_peers: Callable[[Unmet], list[Peers | None]]
+        self, planned_hosts: Sequence[PlannedHost], quota: FreeQuota, count_peers: Callable[[Unmet], list[Peers | None]]
     ) -> None:
         self._count_peers = count_peers
-        self._busy = [room for room in rooms if room.kind == "busy"]
-        self._rooms = [room for room in rooms if room.kind != "busy"]
+        self._busy = [planned_host for planned_host in planned_hosts if planned_host.kind == "busy"]
+        self._planned_hosts = [planned_host for planned_host in planned_hosts if planned_host.kind != "busy"]
         self._quota = quota
         self._work = 0
-        #: shape -> how many of `_rooms` are known to have no room for it
+        #: shape -> how many of `_planned_hosts` are known to have no capacity for it
         self._tried = Counter[Demand]()
-        #: Long queues consist of equal jobs, and room only shrinks.
+        #: Long queues consist of equal jobs, and free capacity only shrinks.
         self._unplaced: dict[object, PlannedPlacement] = {}
 
     def place(self, work: Unmet, sources: Sequence[PoolSupply]) -> PlannedPlacement:
@@ -155,7 +155,7 @@ class CapacityPlan:
         if key in self._unplaced or self._work > MAX_WORK:
             return self._unplaced.get(key, PlannedPlacement([], []))
 
-        known = len(self._rooms)
+        known = len(self._planned_hosts)
         parts: list[_Part] = []
         lacking = None
         for demand, peers in zip(work.demands, self._count_peers(work), strict=True):
@@ -171,52 +171,52 @@ class CapacityPlan:
             self._take_back(parts, work.owner, known, sources)
             parts = []
 
-        outcome = PlannedPlacement(list(dict.fromkeys(part.room for part in parts)), self._rooms[known:], lacking)
+        outcome = PlannedPlacement(list(dict.fromkeys(part.planned_host for part in parts)), self._planned_hosts[known:], lacking)
         if not parts:
             self._unplaced[key] = outcome
         return outcome
 
     def _take_back(self, parts: Sequence[_Part], owner: str, known: int, sources: Sequence[PoolSupply]) -> None:
         for part in reversed(parts):
-            part.room.take_back()
+            part.planned_host.take_back()
             self._quota.charge(part.demand, owner, -part.tasks)
         for source in sources:
-            source.hosts_left += sum(room.pool == source.pool.name for room in self._rooms[known:])
-        del self._rooms[known:]
+            source.hosts_left += sum(planned_host.pool == source.pool.name for planned_host in self._planned_hosts[known:])
+        del self._planned_hosts[known:]
 
     def _place_tasks(self, demand: Demand, peers: Peers | None, sources: Sequence[PoolSupply]) -> list[_Part]:
         packing = _Packing(Request.of(demand), peers)
         usable = {"", *(source.pool.name for source in sources)}
-        for room in self._candidates(packing.request):
+        for planned_host in self._candidates(packing.request):
             if not packing.left:
                 break
             self._work += 1 + len(demand.constraints)
-            if room.pool in usable:
-                packing.fill(room)
+            if planned_host.pool in usable:
+                packing.fill(planned_host)
 
         for source in sources:
             while source.hosts_left > 0:
-                room = source.make_room(f"{source.pool.name}-new-{len(self._rooms)}", "new")
-                if not packing.fill(room):
+                planned_host = source.plan_host(f"{source.pool.name}-new-{len(self._planned_hosts)}", "new")
+                if not packing.fill(planned_host):
                     break
                 source.hosts_left -= 1
-                self._rooms.append(room)
+                self._planned_hosts.append(planned_host)
 
         return packing.parts
 
     def _candidates(self, request: Request) -> Iterator[PlannedHost]:
         demand = request.demand
         if demand.gang:
-            yield from (*self._busy, *self._rooms)
+            yield from (*self._busy, *self._planned_hosts)
             return
 
         shape = replace(demand, count=1)
         first = self._tried[shape]
-        while first < len(self._rooms) and not self._rooms[first].count_fitting(request):
+        while first < len(self._planned_hosts) and not self._planned_hosts[first].count_fitting(request):
             self._work += 1
             first += 1
         self._tried[shape] = first
-        yield from self._rooms[first:]
+        yield from self._planned_hosts[first:]
 
 
 class _Packing:
@@ -228,15 +228,15 @@ class _Packing:
         self.parts: list[_Part] = []
         self._peers = peers
 
-    def fill(self, room: PlannedHost) -> bool:
+    def fill(self, planned_host: PlannedHost) -> bool:
         """Put as many as possible on the host. Returns whether that was any."""
-        count = min(self.left, room.count_fitting(self.request, self._peers))
+        count = min(self.left, planned_host.count_fitting(self.request, self._peers))
         if not count:
             return False
 
         if self._peers is not None:
-            self._peers.add(room.spec, count)
-        room.add_tasks(self.request, count)
-        self.parts.append(_Part(room, self.request.demand, count))
+            self._peers.add(planned_host.spec, count)
+        planned_host.add_tasks(self.request, count)
+        self.parts.append(_Part(planned_host, self.request.demand, count))
         self.left -= count
         return True

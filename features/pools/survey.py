@@ -47,10 +47,10 @@ def find_cordons(cluster: ClusterState) -> dict[str, Cordon]:
 
 
 def count_work(cluster: ClusterState, agent: AgentEntry) -> int:
-    """How many jobs have tasks, executors or kept rooms there. Services with `every_host` do not count."""
+    """How many jobs have tasks, executors or kept capacity there. Services with `every_host` do not count."""
     users = {*(task.framework_id for task in agent.tasks if task.is_live), *agent.executors}
     users.update(
-        job.framework_id for job, room in cluster.scheduling.state.kept.on(agent.agent_id).items() if room.held
+        job.framework_id for job, keeping in cluster.scheduling.state.kept.on(agent.agent_id).items() if keeping.held
     )
     return sum(not cluster.frameworks[user].is_on_every_host for user in users if user in cluster.frameworks)
 
@@ -81,34 +81,34 @@ def find_host_services(cluster: ClusterState) -> list[Demand]:
 
 
 def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> PlannedHost:
-    """Return the room that a new host will have for waiting work."""
+    """Return the capacity that a new host will have for waiting work."""
     free = Counter(pool.resources.scalars())
     info = describe_host(pool)
-    room = PlannedHost(
+    planned_host = PlannedHost(
         info, "open", free, info.resources.ranges("ports"), pool.name, start_after_ms=pool.start_after_ms
     )
     if pool.lifetime_ms:
         overhead_ms = min(MAX_OVERHEAD_MS, pool.lifetime_ms // 4)
-        room.left_ms = pool.lifetime_ms - overhead_ms
+        planned_host.left_ms = pool.lifetime_ms - overhead_ms
 
     for copy in host_services:
         request = Request.of(copy, is_on_every_host=True)
-        if room.count_fitting(request):
-            room.add_tasks(request, 1)
+        if planned_host.count_fitting(request):
+            planned_host.add_tasks(request, 1)
 
     # Only now, because a new host with GPUs refuses work without any. These copies run there all the same.
-    room.kind = "new"
-    return room
+    planned_host.kind = "new"
+    return planned_host
 
 
 def is_kept_on_a_guess(view: View, agent: AgentEntry) -> bool:
-    """Whether room gathers there for a framework that may not want it. No host is rented in place of such room."""
+    """Whether capacity gathers there for a framework that may not want it. No host is rented in place of such capacity."""
     state = view.scheduling.state
     return state.hosts.get(agent.agent_id) in state.gatherings.on
 
 
 def measure_agent(view: View, agent: AgentEntry, pool: str) -> PlannedHost | None:
-    """Return the room on a host of `pool`, or with "" of none. None: it takes no tasks."""
+    """Return the free capacity on a host of `pool`, or with "" of none. None: it takes no tasks."""
     if not agent.connected or agent.cordon is not None:
         return None
 
@@ -128,9 +128,9 @@ def measure_agent(view: View, agent: AgentEntry, pool: str) -> PlannedHost | Non
         if view.cluster.frameworks[outstanding.framework_id].demands:  # those tasks do not count as waiting
             scalars.subtract(outstanding.offer.resources.scalars())
 
-    room = PlannedHost(agent.info, "open" if is_open else "busy", scalars, free.ranges("ports"), pool, agent.agent_id)
-    room.taken_slots = work
-    room.unlisted_ports = agent.unlisted_ports_in_use()
+    planned_host = PlannedHost(agent.info, "open" if is_open else "busy", scalars, free.ranges("ports"), pool, agent.agent_id)
+    planned_host.taken_slots = work
+    planned_host.unlisted_ports = agent.unlisted_ports_in_use()
     if agent.info.ends_us:
-        room.left_ms = agent.time_left_ms(view.now_us)
-    return room
+        planned_host.left_ms = agent.time_left_ms(view.now_us)
+    return planned_host

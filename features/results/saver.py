@@ -88,7 +88,7 @@ class Saver(ResultKeeper):
         self._upload = Upload()
         self._round: list[Sandbox] = []
         self._flow = Flow.between_hosts(STORE_WINDOW_BYTES)
-        #: The messages without an answer, oldest first, and the one that waits for room.
+        #: The messages without an answer, oldest first, and the one that waits for space.
         self._sent: dict[OperationId, SaveResults] = {}
         self._unsent: SaveResults | None = None
         self._refused: set[ContainerId] = set()
@@ -324,7 +324,7 @@ class Saver(ResultKeeper):
     def _send_next(self, ctx: Context) -> None:
         if self._unsent is None:
             return
-        if self._sent and not (_may_overlap(self._unsent) and self._flow.has_room(self._flow.open_bytes)):
+        if self._sent and not (_may_overlap(self._unsent) and self._flow.has_space(self._flow.open_bytes)):
             return
 
         pieces = tuple(piece for piece in self._unsent.pieces if piece.container_id not in self._refused)
@@ -411,7 +411,7 @@ class Saver(ResultKeeper):
 
 
 def _may_overlap(message: SaveResults) -> bool:
-    """Whether other messages may be on their way with this one. A file's first piece decides whether the file has room,
+    """Whether other messages may be on their way with this one. A file's first piece decides whether the file has space,
     and a listing says that all before it is saved, so those travel alone."""
     return all(isinstance(piece.answer, FileData) and piece.position > 0 for piece in message.pieces)
 

@@ -2,7 +2,7 @@
 
 - A client sends the archive before it submits the job. Each piece is confirmed once a majority of the masters has it.
 - A job names its workdirs in a label. From time to time the leader tells all masters which workdirs are named.
-- A master copies a named workdir that it lacks. It releases the others, which then make room like saved logs.
+- A master copies a named workdir that it lacks. It releases the others, which then make space like saved logs.
 - An agent reads only for a job that has a task there, and only what was sent for that job's team.
 """
 
@@ -143,10 +143,10 @@ class Workdirs:
         self._timers.arm(ctx, "workdirs", QUIET_US if is_quiet else COLLECT_US)
 
     def _keep_for_reruns(self, ctx: Context, named: set[str]) -> None:
-        room_bytes = self._tables.settings.results_max_bytes // RERUNS_PART
+        free_bytes = self._tables.settings.results_max_bytes // RERUNS_PART
         for name in dict.fromkeys(self._wanted_for_reruns(ctx)):
-            room_bytes -= name.size_bytes
-            if room_bytes < 0 or len(named) >= MAX_LISTED:
+            free_bytes -= name.size_bytes
+            if free_bytes < 0 or len(named) >= MAX_LISTED:
                 return
             named.add(str(name))
 
@@ -180,7 +180,7 @@ def workdir_reply(message: ArchiveAnswer) -> OperationResult | WorkdirPiece:
     problem = next((text for _, text in answer.refused), "")
     if problem in ("", INCOMPLETE):
         return OperationResult(answer.operation_id, ok=True, reason=problem or "exists", data=message.workdir.encode())
-    text = f"workdir: the files were not stored: {problem}; send fewer, or ask an operator for more room"
+    text = f"workdir: the files were not stored: {problem}; send fewer, or ask an operator for more space"
     return OperationResult(answer.operation_id, ok=False, reason="full", text=text)
 
 

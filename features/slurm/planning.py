@@ -341,7 +341,7 @@ def _count_tasks(options: Options, nodes: int) -> int:
 def _shape(options: Options, nodes: int, hosts: Sequence[Host]) -> NodeLayout:
     """Return the job's shape on this many nodes. Each is sized for the node with the most tasks."""
     tasks = _count_tasks(options, nodes)
-    layout = spread(tasks, room=[tasks] * nodes)
+    layout = spread(tasks, fitting_counts=[tasks] * nodes)
     most_tasks = max(layout)
 
     gpus = max(read_gpus_per_node(options, nodes), most_tasks * read_gpus(options, "gpus-per-task").number)

@@ -158,7 +158,7 @@ class BaseCluster(abc.ABC):
         self, kind: type[A], size: int, /, *args: Any, name: str | None = None, **options: Unpack[SpawnOptions]
     ) -> Group[A]:
         """Like `spawn`, for the members `NAME-0` to `NAME-(size - 1)` of the group `name`. They are spread over the
-        agents that offer room.
+        agents that offer capacity.
 
         Example:
             shards = cluster.spawn_group(Counter, 4, name="shard")

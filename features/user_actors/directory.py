@@ -32,7 +32,7 @@ from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB
 MAX_NAMESPACE_BYTES = 8 << 20
 """Limit on the classes, specs and state of a namespace. Its log in the registry can take three times as much."""
 ENTRY_BYTES = 1_000
-"""Room that each new actor needs besides its constructor's arguments."""
+"""Space that each new actor needs besides its constructor's arguments."""
 TENURE_MARGIN_S = 5.0
 """Added to a tenure before its holder is replaced, for clocks that run at different rates and a deposed leader."""
 HEARTBEAT_S = 5.0
@@ -113,7 +113,7 @@ class Directory:
         """Name -> why the last offers did not fit, or how far the build of its environment is."""
         self.away: dict[str, str] = {}
         """Task id -> why it is in doubt, for the incarnations whose hosts are unreachable. Each stays the current one
-        until another host has room for the next, so that its own host can return with it."""
+        until another host has capacity for the next, so that its own host can return with it."""
         self._order = max((entry.order for entry in self.entries.values()), default=0)
         self._tokens = msgspec.msgpack.decode(kept.get(_TOKENS, b"\x90"), type=list[str])
         #: Name -> the keys of its state with their sizes.
@@ -212,7 +212,7 @@ class Directory:
             raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
         spec_bytes = len(spec.arguments) + len(encode(spec.env)) + _checked_size_bytes(spec.surroundings)
         needed_bytes = len(names) * (spec_bytes + ENTRY_BYTES) + len(order.code)
-        if names and (text := self._room_error(needed_bytes + len(order.requirements))):
+        if names and (text := self._space_error(needed_bytes + len(order.requirements))):
             raise InvalidInput(text)
         code = self._keep_code(order.code) if names else ""
         requirements = self._keep_code(order.requirements) if names and order.requirements else ""
@@ -285,7 +285,7 @@ class Directory:
         ]
 
     def replaceable(self, now_s: float) -> list[Entry]:
-        """Return the actors that are away, and whose next incarnation may start where there is room."""
+        """Return the actors that are away, and whose next incarnation may start where there is free capacity."""
         entries = (self.launched[task_id] for task_id in self.away)
         restarting = (entry for entry in entries if entry.spec.restart != "temporary")
         return [entry for entry in restarting if self._not_before_s.get(entry.name, 0) <= now_s]
@@ -386,11 +386,11 @@ class Directory:
         return msgspec.structs.replace(order, spec=spec, modules=parent.modules, requirements=requirements)
 
     def _commit(self, entry: Entry, report: frames.Report) -> str:
-        """Store a commit, or return why there is no room for it."""
+        """Store a commit, or return why there is no space for it."""
         sizes = self._state[entry.name]
         prefix = f"{_STATE}{entry.name}/"
         growth_bytes = sum(record_bytes(prefix + key, new) - sizes.get(key, 0) for key, new in report.changes.items())
-        if growth_bytes > 0 and (text := self._room_error(growth_bytes)):
+        if growth_bytes > 0 and (text := self._space_error(growth_bytes)):
             return text
         for key, value in report.changes.items():
             self._put(prefix + key, value)
@@ -520,7 +520,7 @@ class Directory:
         is_building = bool(entry.agent_id) and name in self.waits_for  # after its launch it waits for nothing else
         return Location(info, entry.life, address, entry.epoch, is_building)
 
-    def _room_error(self, needed_bytes: int) -> str:
+    def _space_error(self, needed_bytes: int) -> str:
         if self._size_bytes + needed_bytes <= MAX_NAMESPACE_BYTES:
             return ""
         return (

@@ -223,7 +223,7 @@ class ActorInfo(Struct, frozen=True):
     name: str
     """Its name in the namespace."""
     state: Literal["pending", "starting", "running", "stopping", "stopped", "failed", "unknown"]
-    """`pending` while it waits for room or for a restart; `unknown` if there is no such actor."""
+    """`pending` while it waits for capacity or for a restart; `unknown` if there is no such actor."""
     class_name: str = ""
     """The qualified name of its class."""
     group: str = ""

@@ -156,7 +156,7 @@ class ActorSupervisor(BuiltInFramework):
             self.set_timer("act", 0)
 
     def _note_absence(self, entry: Entry, reason: str, patience_ms: int) -> None:
-        """Seek room for the actor's next incarnation. An actor that gets none waits for its host for a while."""
+        """Seek capacity for the actor's next incarnation. An actor that gets none waits for its host for a while."""
         self.directory.away[entry.task_id] = reason
         self.set_timer("act", 0)
         if entry.spec.restart == "temporary":
@@ -167,7 +167,7 @@ class ActorSupervisor(BuiltInFramework):
         self._on_ended(task_id, TaskState.UNREACHABLE, self.directory.away[task_id], is_confirmed=False)
 
     def _waiting(self) -> list[Entry]:
-        """The actors for which room is sought."""
+        """The actors for which capacity is sought."""
         return [*self.directory.replaceable(self.now_s), *self.directory.startable(self.now_s)]
 
     def _on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool) -> None:
@@ -231,7 +231,7 @@ class ActorSupervisor(BuiltInFramework):
             self.suppress()
         elif has_new:
             for entry in waiting:
-                self.directory.waits_for.setdefault(entry.name, self._no_room(entry.spec.constraints))
+                self.directory.waits_for.setdefault(entry.name, self._no_capacity(entry.spec.constraints))
             self.set_timer("fit", FIRST_LOOK_S)
             self.revive()
 
@@ -257,11 +257,11 @@ class ActorSupervisor(BuiltInFramework):
         self._obstacles[needs] = obstacle
         for entry in self.directory.startable(self.now_s):
             if self._needs_of(entry) == needs:
-                self.directory.waits_for[entry.name] = obstacle or self._no_room(needs.constraints)
+                self.directory.waits_for[entry.name] = obstacle or self._no_capacity(needs.constraints)
 
-    def _no_room(self, constraints: Sequence[str]) -> str:
+    def _no_capacity(self, constraints: Sequence[str]) -> str:
         hosts = f"no host that meets {', '.join(constraints)}" if constraints else "no host"
-        return f"{hosts} has room for it yet; see: mesos-actor why {self.name}"
+        return f"{hosts} has capacity for it yet; see: mesos-actor why {self.name}"
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         sites = [_Site(offer) for offer in offers]
@@ -272,7 +272,7 @@ class ActorSupervisor(BuiltInFramework):
 
         why = self._place_startable(sites)
         for entry in self.directory.replaceable(self.now_s):
-            if entry.task_id in self.directory.away and any(site.has_room_for(entry) for site in sites):
+            if entry.task_id in self.directory.away and any(site.has_capacity_for(entry) for site in sites):
                 self._give_up(entry.task_id)
                 why = self._place_startable(sites)
 
@@ -344,7 +344,7 @@ class _Site:
         """Lower is better: members of a group avoid each other, and then the most free cpus win."""
         return self._members[group], -self._free.scalar("cpus")
 
-    def has_room_for(self, entry: Entry) -> bool:
+    def has_capacity_for(self, entry: Entry) -> bool:
         """Whether the actor would fit here."""
         if first_unmet(map(parse_constraint, entry.spec.constraints), self.offer):
             return False

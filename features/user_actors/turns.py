@@ -254,7 +254,7 @@ class Mailbox:
                 if session.sent_bytes >= MAX_WINDOW_BYTES:
                     break
                 if len(result[2]) >= BATCH_BYTES:
-                    if not session.flow.has_room(session.flow.open_bytes):
+                    if not session.flow.has_space(session.flow.open_bytes):
                         break
                     session.flow.add(session.sent + len(results), len(result[2]), now_s)
                 if size_bytes >= BATCH_BYTES:

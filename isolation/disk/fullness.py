@@ -12,7 +12,7 @@ LOW_SHARE = 20
 """On a small file system, the low watermark is its size divided by this."""
 LOW_FILES = 1_000
 """The low watermark for free inodes, if they are counted. On a small file system, LOW_SHARE applies."""
-ROOM = 2
+RECOVERY_FACTOR = 2
 """The ratio of the high watermark to the low one."""
 LONGEST_LOOK_S = 1.0
 SHORTEST_LOOK_S = 0.05
@@ -38,10 +38,10 @@ def marks(space: Space, low_bytes: int) -> tuple[int, int]:
 def lacking(space: Space, low_bytes: int, before: Lacking = "") -> tuple[Lacking, int]:
     """The resource that the file system lacks, and how much must be freed. `before`: the previous check's result."""
     low, low_inodes = marks(space, low_bytes)
-    if space.free_bytes < low * (ROOM if before == "space" else 1):
-        return "space", low * ROOM - space.free_bytes
-    if space.inodes and space.free_inodes < low_inodes * (ROOM if before == "inodes" else 1):
-        return "inodes", low_inodes * ROOM - space.free_inodes
+    if space.free_bytes < low * (RECOVERY_FACTOR if before == "space" else 1):
+        return "space", low * RECOVERY_FACTOR - space.free_bytes
+    if space.inodes and space.free_inodes < low_inodes * (RECOVERY_FACTOR if before == "inodes" else 1):
+        return "inodes", low_inodes * RECOVERY_FACTOR - space.free_inodes
     return "", 0
 
 

@@ -4,7 +4,7 @@ A home is `<work_dir>/homes/<principal>-<uid>`, and lasts until an operator remo
 the tasks of all other principals.
 
 A project quota limits a home where the disk has those. Homes in use are also measured, and one that has grown beyond
-the limit ends its tasks. Tasks still start in it, or nobody could make room. Since short ones may end before they are
+the limit ends its tasks. Tasks still start in it, or nobody could make space. Since short ones may end before they are
 measured, none starts at REFUSAL_FACTOR times the limit.
 """
 

@@ -226,6 +226,6 @@ def _space_report(work_dir: Path, now: Space, what: Lacking, missing: int) -> Di
     if what == "inodes":
         text = f"the disk of {work_dir} is full: {now.free_inodes} of {now.inodes} inodes are free"
         return DiskSpace(now.free_bytes, 0, what, missing, text, now.free_inodes)
-    state = "is full" if what else "has room again"
+    state = "is full" if what else "has space again"
     text = f"the disk of {work_dir} {state}: {shown_size(now.free_bytes)} of {shown_size(now.size_bytes)} are free"
     return DiskSpace(now.free_bytes, missing, what, 0, text)

@@ -42,7 +42,7 @@ class Forwarding(Streams):
         self._answer(request.operation_id)
 
     async def _connect(self) -> socket.socket:
-        self._check_room()
+        self._check_limits()
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 own_address = await self._finish(self._network.own_address())
@@ -54,7 +54,7 @@ class Forwarding(Streams):
             raise Unavailable(f"port {self._port}: {error.strerror or 'the connection timed out'}") from None
         raise Unavailable(f"nothing listens on port {self._port}")
 
-    def _check_room(self) -> None:
+    def _check_limits(self) -> None:
         forwards = [session for session in self._sessions if isinstance(session, Forwarding)]
         total = sum(forward.multiplexer.connection_count for forward in forwards)
         own = sum(forward.multiplexer.connection_count for forward in forwards if forward.tenant == self.tenant)

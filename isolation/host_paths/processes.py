@@ -127,7 +127,7 @@ class _IdleHelpers:
         return None
 
     def keep(self, helper: Helper) -> bool:
-        """Returns False if there is no room."""
+        """Returns False if there is no space."""
         with self._lock:
             if len(self._helpers) >= MAX_IDLE:
                 return False

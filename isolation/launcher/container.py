@@ -44,7 +44,7 @@ NO_INPUT = "it was launched without a standard input that can be written to"
 
 def _copy_above(descriptor: int, soft: int, hard: int) -> int:
     """Return a copy of `descriptor` between the two limits on open files. The soft limit is raised only meanwhile,
-    because tasks inherit it. Raises OSError if there is no room."""
+    because tasks inherit it. Raises OSError if there is no space."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     try:
         return fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, soft)

@@ -1,7 +1,7 @@
 """Makes a task wait for a slow reader: its standard output and error are pipes, which a relay copies to their files.
 
 The relay stops reading a pipe while the file holds `Program.output_capacity_bytes`, so every writer blocks. Rotation
-makes room, and moves only what the reader has got (output/attached.py).
+makes space, and moves only what the reader has got (output/attached.py).
 
 The relay is a fork of the launcher beside the container. So it needs no agent, counts towards none of the task's
 limits, and still empties the pipes after the task was killed. Standard library only: the launcher imports this.
@@ -31,7 +31,7 @@ CAPACITY_LINK = ".output.capacity"
 READ_BYTES = 64 << 10
 LEAST_PAUSE_MS = 5
 MOST_PAUSE_MS = 200
-"""Bounds of the interval at which a relay looks whether a full file has room again."""
+"""Bounds of the interval at which a relay looks whether a full file has space again."""
 FINISH_S = 30.0
 """How long a container's exit waits for its relay."""
 ADOPTED_FINISH_S = 1.0
@@ -50,8 +50,8 @@ class _Stream(NamedTuple):
     file: int
 
 
-def _has_room(stream: _Stream, sandbox: int, capacity_bytes: int) -> bool:
-    """A file that the task has moved or removed is never full, because nobody would make room in it."""
+def _has_space(stream: _Stream, sandbox: int, capacity_bytes: int) -> bool:
+    """A file that the task has moved or removed is never full, because nobody would make space in it."""
     with contextlib.suppress(OSError, ValueError):  # usually there is no link
         capacity_bytes = int(os.readlink(CAPACITY_LINK, dir_fd=sandbox))
 
@@ -81,7 +81,7 @@ def _relay(streams: list[_Stream], sandbox: int, capacity_bytes: int, finish: in
     failure = 0
     pause_ms = LEAST_PAUSE_MS
     while streams:
-        full = [stream for stream in streams if not _has_room(stream, sandbox, capacity_bytes)]
+        full = [stream for stream in streams if not _has_space(stream, sandbox, capacity_bytes)]
         poll = select.poll()
         poll.register(finish, select.POLLIN)
         for stream in streams:

@@ -1,7 +1,7 @@
 """The agent's part in making a task's output behave like a pipe towards an attached reader, `mesos-actor run`.
 
 Rotation spares what the reader lacks, so the live file fills. At its capacity the task's relay stops copying, and the
-task blocks (launcher/output_relay.py). Where rotation cannot make room, the task is released from that bound.
+task blocks (launcher/output_relay.py). Where rotation cannot make space, the task is released from that bound.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class AttachedReader:
         """Rotate what the reader has got. Blocks. Raises CannotCut or OSError."""
         files = OutputFiles(sandbox, stream)
         consumed_bytes = self.consumed_bytes.get(stream, 0)
-        with contextlib.suppress(FileNotFoundError):  # the other stream still needs room
+        with contextlib.suppress(FileNotFoundError):  # the other stream still needs space
             if files.rotate(self.limit.file_bytes, self.limit.files, consumed_bytes):
                 return
 

@@ -154,7 +154,7 @@ class OutputWatch:
         return None if watched is None else watched.reader
 
     def _look_at(self, container_id: ContainerId, at_s: float) -> None:
-        if self._watched[container_id].reader is not None:  # the task may be waiting for room
+        if self._watched[container_id].reader is not None:  # the task may be waiting for space
             at_s = min(at_s, self._schedule.now_s() + ATTACHED_LOOK_S)
         heapq.heappush(self._due, (at_s, next(self._ties), container_id))
         self._arm()
@@ -259,9 +259,9 @@ class OutputWatch:
         self._can_rotate = False
 
 
-def _pause_s(room_bytes: int, pace: float) -> float:
-    """The time to fill half of `room_bytes` at the rate `pace`."""
-    return min(LOOK_MOST_S, max(LOOK_LEAST_S, room_bytes / (2 * pace))) if pace > 0 else LOOK_MOST_S
+def _pause_s(free_bytes: int, pace: float) -> float:
+    """The time to fill half of `free_bytes` at the rate `pace`."""
+    return min(LOOK_MOST_S, max(LOOK_LEAST_S, free_bytes / (2 * pace))) if pace > 0 else LOOK_MOST_S
 
 
 _Look = tuple[ContainerId, _Watched, tuple[int, ...]]

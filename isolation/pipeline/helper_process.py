@@ -124,12 +124,12 @@ def _pass_on(source: ByteSource, process: subprocess.Popen[bytes], cancelled: th
 
 def _write_all(pipe: int, data: bytes, cancelled: threading.Event) -> None:
     """Write to a non-blocking pipe. The user whose ids the helper has can stop it, so the wait must be able to end."""
-    room = select.poll()
-    room.register(pipe, select.POLLOUT)
+    writable = select.poll()
+    writable.register(pipe, select.POLLOUT)
     began_s = time.monotonic()
     unsent = memoryview(data)
     while unsent and not cancelled.is_set():
-        if room.poll(_POLL_S * 1_000):
+        if writable.poll(_POLL_S * 1_000):
             unsent = unsent[os.write(pipe, unsent) :]
         elif time.monotonic() - began_s > MAX_SECONDS:
             raise FetchError(f"it takes more than {MAX_SECONDS} s")

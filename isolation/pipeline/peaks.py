@@ -95,7 +95,7 @@ def _most_cache_bytes(cgroup: CgroupPeak, file_io_bytes: int) -> int:
     """The cache of a deleted file is gone, but the file was once read or written."""
     memory = cgroup.memory
     ever_cached_bytes = max(file_io_bytes, cgroup.disk_io_bytes, memory.cache_bytes + memory.reclaimed_bytes)
-    if cgroup.has_reached_limit:  # what was reclaimed there has only made room for other pages
+    if cgroup.has_reached_limit:  # what was reclaimed there has only made space for other pages
         return ever_cached_bytes - memory.reclaimed_bytes
     return ever_cached_bytes
 

@@ -1,4 +1,4 @@
-"""Deletes sandboxes when their time is over, and makes room on a full disk.
+"""Deletes sandboxes when their time is over, and makes space on a full disk.
 
 Deletions by age are throttled, because thousands at once halve the launch rate on ext4.
 """
@@ -25,7 +25,7 @@ from mesos_actor.isolation.retention.removals import Removals
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import CollectGarbage, GarbageCollected, MakeRoom, RoomMade
-from mesos_actor.protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, Action, decide_what_goes, wanted_room
+from mesos_actor.protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, Action, decide_what_goes, wanted_space
 
 MAX_DELETIONS = 10_000
 """Maximum sandboxes deleted per CollectGarbage; the next request continues."""
@@ -110,14 +110,14 @@ class Collector:
         if without_caches.action is Action.NOTHING:
             self._headroom_due_s = time.monotonic() + HEADROOM_PAUSE_S
             return ()
-        return self._free_room(order, HEADROOM_MIN_AGE_S).removed
+        return self._free_space(order, HEADROOM_MIN_AGE_S).removed
 
-    def make_room(self, order: MakeRoom) -> RoomMade:
+    def make_space(self, order: MakeRoom) -> RoomMade:
         """Free what `decide_what_goes` allows."""
         self.hurry.clear()
         discarded = self._discard(order)
         try:
-            made = self._free_room(order)
+            made = self._free_space(order)
         except OSError as error:
             self.errors.append(f"{error.filename}: {error.strerror}")
             made = RoomMade()
@@ -134,8 +134,8 @@ class Collector:
                     discarded.append(name)
         return discarded
 
-    def _free_room(self, order: MakeRoom, min_age_s: float = 0) -> RoomMade:
-        wanted = wanted_room(order, self._free(order))
+    def _free_space(self, order: MakeRoom, min_age_s: float = 0) -> RoomMade:
+        wanted = wanted_space(order, self._free(order))
         caches = deque(self._caches)
         paths: dict[ContainerId, str] = {}
         has_freed = False
@@ -212,7 +212,7 @@ class Collector:
 
     def _remove(self, path: str, is_for_room: bool) -> bool:
         self.removals.add(path, time.time(), is_for_room)
-        with contextlib.suppress(OSError):  # tried again, and reported, when the deletions have made room
+        with contextlib.suppress(OSError):  # tried again, and reported, when the deletions have made space
             self.removals.save()
 
         CurveFiles(self._work_dir).remove(path)

@@ -7,7 +7,7 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import Removal
 
 MAX_UNSAVED = 100_000
-"""Limit on the removals that wait for room on the disk. Readers of further ones are told no time and no cause."""
+"""Limit on the removals that wait for space on the disk. Readers of further ones are told no time and no cause."""
 _FILES = TombstoneFiles("removed-sandboxes", "<IB11x")  # 32 bytes with the key, so no record straddles two blocks
 
 
@@ -18,7 +18,7 @@ class Removals:
         self._unsaved: dict[str, tuple[int, bool]] = {}
 
     def add(self, sandbox: str, now_s: float, is_for_room: bool) -> None:
-        """Note a removal in memory, since a full disk may have no room for the note yet."""
+        """Note a removal in memory, since a full disk may have no space for the note yet."""
         if len(self._unsaved) < MAX_UNSAVED:
             self._unsaved[sandbox] = (int(now_s), is_for_room)
 

@@ -205,7 +205,7 @@ async def receive(side: Side) -> None:
         await side.wait_until(lambda: side.order.peer.endpoint)
         download = _Download(side, dialer)
         survey = msgpack.decode(await download.fetch(), type=Survey)
-        _check_room(side, survey)
+        _check_space(side, survey)
         owners = Owners(survey, side.order.users, side.surroundings.ranges)
         side.update(is_ready=True)
         await side.wait_until(lambda: side.order.peer.is_ready)
@@ -217,7 +217,7 @@ async def receive(side: Side) -> None:
                 if not records:
                     break
                 if any(lacking(space_of(volume), side.surroundings.low_bytes)[0] for volume in side.volumes):
-                    raise InvalidInput("its disk has become full; make room there")
+                    raise InvalidInput("its disk has become full; make space there")
                 for record in records:
                     writer.write(record)
             digest = writer.digest()
@@ -228,7 +228,7 @@ async def receive(side: Side) -> None:
     side.update(digest=digest, note=left_out and f"the move has left out: {left_out}")
 
 
-def _check_room(side: Side, survey: Survey) -> None:
+def _check_space(side: Side, survey: Survey) -> None:
     """Raises InvalidInput if the files would fill a disk so far that the agent starts no tasks."""
     spaces = {volume.stat().st_dev: space_of(volume) for volume in side.volumes}
     for volume, used_bytes, file_count in zip(side.volumes, survey.used_bytes, survey.file_counts, strict=True):
@@ -241,5 +241,5 @@ def _check_room(side: Side, survey: Survey) -> None:
         if what:
             raise InvalidInput(
                 f"its disk lacks the {what} for {used_bytes // MIB:,} MiB in {file_count:,} files, with"
-                f" {space.free_bytes // MIB:,} MiB free; make room there, or choose another host"
+                f" {space.free_bytes // MIB:,} MiB free; make space there, or choose another host"
             )

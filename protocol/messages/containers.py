@@ -573,7 +573,7 @@ class GarbageCollected(Message, frozen=True):
 
 
 class MakeRoom(Message, frozen=True):
-    """Free room on the disk by the rules of protocol/retention.py. `keep` are in use. Answer: RoomMade."""
+    """Make space on the disk by the rules of protocol/retention.py. `keep` are in use. Answer: RoomMade."""
 
     wanted: int
     """How much shall be free: bytes, or inodes with `counts_inodes`. For a launch, this is only an upper bound."""
@@ -583,7 +583,7 @@ class MakeRoom(Message, frozen=True):
     unfetched: tuple[ContainerId, ...] = ()
     """The sandboxes with the only copy of declared output files."""
     discard: tuple[tuple[FrameworkId, ContainerId], ...] = ()
-    """Sandboxes that go in any case: their containers were killed for room, or did not start for lack of room."""
+    """Sandboxes that go in any case: their containers were killed for space, or did not start for lack of space."""
     excesses: tuple[tuple[ContainerId, int], ...] | None = None
     """How far each running container is above its disk request. None: spare running tasks and unfetched results."""
 

@@ -39,7 +39,7 @@ class StartExec(Message, frozen=True):
     terminal: Window | None = None
     """None: the standard streams are pipes."""
     is_step: bool = False
-    """It is part of the task's own work. A task has room for some of these, by its CPUs, beside its team's sessions."""
+    """It is part of the task's own work. A task may have some of these, by its CPUs, beside its team's sessions."""
     keeps_detached: bool = False
     """The processes that the command leaves behind stay until the task ends, and a command whose client is gone gets
     SIGHUP. Otherwise all of them are killed with the session.
@@ -98,7 +98,7 @@ class ReadExec(Message, frozen=True):
     """Which piece of the output, from 0, so that several reads can be open; not for a step. A numbered piece may be
     empty. None: the piece at `offset_bytes`."""
     may_wait: bool = True
-    """False: if no output comes at once, the piece is empty. So a quiet command takes no room in a client's window."""
+    """False: if no output comes at once, the piece is empty. So a quiet command takes no space in a client's window."""
 
 
 class WriteExec(Message, frozen=True):

@@ -160,7 +160,7 @@ class AwaitDrain(Message, frozen=True):
 
 
 class HttpDrained(Message, frozen=True):
-    """The streamed response has room for more data."""
+    """The streamed response has space for more data."""
 
     exchange: int
 

@@ -61,7 +61,7 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     has_definition: bool = True
     """Its log holds a job file, which the history keeps, and not its user's data."""
     runs_until_stopped: bool = False
-    """Waiting for its tasks to end makes no room for others."""
+    """Waiting for its tasks to end frees no capacity for others."""
     declares_batch_demand: bool = False
     """Its tasks end by themselves, and it declares its demand before it needs an offer."""
     may_fix_ports: bool = False

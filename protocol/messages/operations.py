@@ -140,7 +140,7 @@ class TransferReport(Message, frozen=True):
     endpoint: Text = ""
     """Where the source listens."""
     is_ready: bool = False
-    """The target has reached the source, and has room. The source has no container that uses the volumes."""
+    """The target has reached the source, and has space. The source has no container that uses the volumes."""
     total_bytes: ByteCount = 0
     copied_bytes: ByteCount = 0
     digest: Id[str] = ""

@@ -159,7 +159,7 @@ class PastUseRecord(Record, frozen=True):
     averages: tuple[tuple[str, str, int], ...]
     """A role, a principal or nothing, and a share in which the whole cluster is 10**15."""
     firm: tuple[FrameworkId, ...] = ()
-    """The jobs for which room was being kept, and which therefore go first."""
+    """The jobs for which capacity was being kept, and which therefore go first."""
 
 
 class GivenPortsRecord(Record, frozen=True):

@@ -25,7 +25,7 @@ class ResultPiece(Value, frozen=True):
     has_declared: bool = False
     """False: the sandbox has only logs, which may be deleted early."""
     team: Id[str] = ""
-    """Set by the leader: whose share of the room it takes."""
+    """Set by the leader: whose share of the space it takes."""
 
 
 class SaveResults(Message, frozen=True):

@@ -97,7 +97,7 @@ class Decline(Message, frozen=True):
     text: Text = ""
     """The reason, shown by the `why` query. The master keeps the first 200 characters of the newest one."""
     task_sizes: Few[Resources] = ()
-    """What the tasks of a framework without a declared demand need. The leader gathers such room."""
+    """What the tasks of a framework without a declared demand need. The leader gathers such capacity."""
     is_host_excluded: bool = False
     """True: no offer of these hosts would do, however large."""
 
@@ -155,7 +155,7 @@ class RequestDemand(Message, frozen=True):
     demands: Few[Demand] = ()
     operation_id: Id[OperationId] = OperationId("")
     kept_rooms: Many[KeptRoom] = ()
-    """Replaces the rooms that are kept for the copies of a submitted service. Ignored for other frameworks."""
+    """Replaces the capacity that is kept for the copies of a submitted service. Ignored for other frameworks."""
     identities: Identities | None = None
     """Those of a submitted service with volumes. Ignored for other frameworks."""
 

@@ -514,7 +514,7 @@ class Remainder:
     """What is left of `resources` after each successful `try_subtract` of the valid bundle `usual`. A launch of many
     tasks of one size is subtracted by counting them."""
 
-    __slots__ = ("_resources", "_room", "_taken", "_usual")
+    __slots__ = ("_fitting_count", "_resources", "_taken", "_usual")
 
     def __init__(self, resources: Resources, usual: Resources) -> None:
         self._resources = resources
@@ -522,11 +522,11 @@ class Remainder:
         self._taken = 0
         amounts = {(e.name, e.role, e.details): e.scalar for e in resources.entries if e.scalar}
         counts = [e.scalar and amounts.get((e.name, e.role, e.details), 0) // e.scalar for e in usual.entries]
-        self._room = min(counts, default=0)
+        self._fitting_count = min(counts, default=0)
 
     def try_subtract(self, wanted: Resources) -> bool:
         """Subtract `wanted` if it is the usual bundle, has only scalars, and fits. Returns whether it did."""
-        if self._taken < self._room and wanted == self._usual:
+        if self._taken < self._fitting_count and wanted == self._usual:
             self._taken += 1
             return True
         return False

@@ -26,7 +26,7 @@ MAX_OPERATION_ENTRIES = 64
 """Entries in the resources of one operation."""
 MAX_ROLE_ENTRIES = 200
 MAX_ROLE_BYTES = 64 << 10
-"""Different reservations and volumes of one top-level role on one agent, and their encoded size. So a role leaves room
+"""Different reservations and volumes of one top-level role on one agent, and their encoded size. So a role leaves space
 for the others, and its offers stay small."""
 MAX_TOTAL_BYTES = 1 << 20
 """The encoded size of an agent's total, which the agent stores with every operation."""
@@ -115,11 +115,11 @@ def apply(operation: ResourceOperation, total: Resources) -> Resources:
     if problem := after.error():
         raise InvalidInput(problem)
     if operation.kind not in ("UNRESERVE", "DESTROY") or len(after.entries) > len(total.entries):
-        _check_room(after, {entry.role.partition("/")[0] for entry in operation.resources})
+        _check_limits(after, {entry.role.partition("/")[0] for entry in operation.resources})
     return after
 
 
-def _check_room(total: Resources, top_roles: set[str]) -> None:
+def _check_limits(total: Resources, top_roles: set[str]) -> None:
     for role in sorted(top_roles):
         own = [entry for entry in total if entry.role.partition("/")[0] == role]
         if len(own) > MAX_ROLE_ENTRIES or len(msgspec.msgpack.encode(own)) > MAX_ROLE_BYTES:

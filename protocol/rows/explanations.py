@@ -14,11 +14,11 @@ class JobFindings(TypedDict, total=False):
     events: list[JsonObject]
     """Its recent events."""
     limit: str
-    """The quota that leaves no room for a waiting task."""
+    """The quota that leaves no capacity for a waiting task."""
     declined: list[str]
     """For a framework without a declared demand: sentences on what it has declined, and what its author can do."""
     kept_on: list[str]
-    """Some of the hosts on which room is kept for a service's copies."""
+    """Some of the hosts on which capacity is kept for a service's copies."""
     unexplained_hosts: int
     """In a large cluster: the hosts that were not looked at. `--all` looks at every host."""
 

@@ -41,7 +41,7 @@ class QueueRow(TypedDict):
     start_us: int | None
     """When its next task starts, if all tasks run until their time limits."""
     planned: bool
-    """Whether room is kept for that start. Otherwise it is an estimate."""
+    """Whether capacity is kept for that start. Otherwise it is an estimate."""
     hosts: list[str]
     """Where it is expected to start."""
     backfill_limit_ms: int | None

@@ -189,7 +189,7 @@ def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
 
 
 def job_admission_error(state: RegistryState, command: CreateJob) -> str | None:
-    """Why the principal has no room for the whole submission, or None."""
+    """Why the principal has no space for the whole submission, or None."""
     principal = command.admit.info.principal
     percent = ADMISSION_PERCENT
     if is_batch(command.job):

@@ -66,7 +66,7 @@ def add_invitation(state: RegistryState, _cluster: ClusterRecord, command: AddIn
         if not (forgotten := sorted(spent, key=lambda invitation: (invitation.expires_us, invitation.key_id))[:1]):
             return NotApplied("invalid", f"{MAX_INVITATIONS} invitations are open; revoke some, or use --uses")
     state.put(record)
-    return Applied((record,), (*map(state.drop, forgotten), *state.make_room()))
+    return Applied((record,), (*map(state.drop, forgotten), *state.make_space()))
 
 
 def _is_in_use(state: RegistryState, name: str) -> bool:
@@ -76,7 +76,7 @@ def _is_in_use(state: RegistryState, name: str) -> bool:
 def _new_key_refusal(state: RegistryState, record: KeyRecord | InvitationRecord) -> NotApplied | None:
     if not PUBLIC_KEY.fullmatch(record.public) or _is_in_use(state, record.key_id):
         return NotApplied("invalid", "This public key is invalid or already in use; make a new key")
-    return NotApplied("full", problem) if (problem := state.room_error(record)) else None
+    return NotApplied("full", problem) if (problem := state.space_error(record)) else None
 
 
 def redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvitation) -> Applied | NotApplied:
@@ -109,7 +109,7 @@ def redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvitat
     records = key, replace(invitation, used=invitation.used + 1)
     for record in records:
         state.put(record)
-    return Applied(records, (*renewed, *state.make_room()))
+    return Applied(records, (*renewed, *state.make_space()))
 
 
 def add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobKey) -> Applied | NotApplied:
@@ -126,7 +126,7 @@ def add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobKe
     if refusal := _new_key_refusal(state, key):
         return refusal
     state.put(key)
-    return Applied((key,), state.make_room())
+    return Applied((key,), state.make_space())
 
 
 def remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKeys) -> Applied | NotApplied:
@@ -197,7 +197,7 @@ def add_http_secrets(state: RegistryState, _cluster: ClusterRecord, command: Add
     for record in added:
         state.put(record)
     if new is None:
-        return Applied(tuple(added), state.make_room())
+        return Applied(tuple(added), state.make_space())
 
     ended = _replaced_by(state, new)
     if command.link:
@@ -205,7 +205,7 @@ def add_http_secrets(state: RegistryState, _cluster: ClusterRecord, command: Add
     removed = [state.drop(record) for record in ended]
     state.put(new)
     kept = [record for record in added if record not in ended]
-    return Applied((*kept, new), (*removed, *state.make_room()))
+    return Applied((*kept, new), (*removed, *state.make_space()))
 
 
 def _refusal(state: RegistryState, new: HttpSecretRecord, link: str) -> NotApplied | None:
@@ -217,7 +217,7 @@ def _refusal(state: RegistryState, new: HttpSecretRecord, link: str) -> NotAppli
         return NotApplied(
             "full", f"The registry holds {MAX_HTTP_SECRETS} HTTP secrets; ask an operator to revoke unused secrets"
         )
-    return NotApplied("full", problem) if (problem := state.room_error(new)) else None
+    return NotApplied("full", problem) if (problem := state.space_error(new)) else None
 
 
 def _is_open_link(link: HttpSecretRecord | None, digest: str, session: HttpSecretRecord) -> bool:

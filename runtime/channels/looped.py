@@ -109,12 +109,12 @@ class LoopedChannel:
             return await self._answers.ask(to, message, operation_id, timeout_s)
 
         node = node_of(to)
-        async with nullcontext() if isinstance(message, OF_SESSIONS) else self._room_for_link(node):
+        async with nullcontext() if isinstance(message, OF_SESSIONS) else self._slot_for_link(node):
             self._transport.connect(node)
             return await self._answers.ask(to, message, operation_id, timeout_s)
 
     @asynccontextmanager
-    async def _room_for_link(self, node: Node) -> AsyncIterator[None]:
+    async def _slot_for_link(self, node: Node) -> AsyncIterator[None]:
         """Wait until few enough hosts have open requests, and end the longest unused link if there are too many."""
         if node not in self._busy:
             await self._free_links.acquire()

@@ -169,7 +169,7 @@ class GangsAreWhole(OffersInvariant):
 
 
 class WorkersFollowTheirDriver(OffersInvariant):
-    """A driver is offered room only together with the minimum of its workers. No job outlives its parent for long, and
+    """A driver is offered capacity only together with the minimum of its workers. No job outlives its parent for long, and
     no worker its driver's task."""
 
     name = "workers-follow-their-driver"
@@ -221,11 +221,11 @@ class WorkersFollowTheirDriver(OffersInvariant):
                     continue
                 offered = total(held.offer.resources for held in new if held.framework_id == demand.for_workers)
                 if any(offered.scalar(name) < demand.count * size for name, size in demand.shape.scalars().items()):
-                    self.fail(f"{driver_id} is offered room, and its {demand.count} workers only {offered}")
+                    self.fail(f"{driver_id} is offered capacity, and its {demand.count} workers only {offered}")
 
 
 class GangsPreemptForAll(ClusterInvariant):
-    """A gang's preemption claims room for all its tasks."""
+    """A gang's preemption claims capacity for all its tasks."""
 
     name = "gangs-preempt-for-all"
     looks_at = ("timer claims",)

@@ -71,7 +71,7 @@ class SimDatabase:
     def connect(self, reading: bool) -> sqlite3.Connection:
         return self.connection
 
-    def check_room(self) -> None:
+    def check_space(self) -> None:
         if self._host.disk_full:
             raise OSError(errno.ENOSPC, "the disk is nearly full")
 

@@ -511,7 +511,7 @@ class UseMesosApi(Step, frozen=True):
 
 
 class RunGuest(Step, frozen=True):
-    """A framework that declares no demand launches as many equal tasks as it is offered room for, until the faults end.
+    """A framework that declares no demand launches as many equal tasks as it is offered capacity for, until the faults end.
 
     Args:
         at_us: When, in microseconds since the start.

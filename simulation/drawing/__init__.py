@@ -5,7 +5,7 @@
     interfaces.py   a short run with Slurm jobs, cron schedules, calls or a framework of Mesos' API
     guests.py       other people's frameworks, which declare no demand, beside a sweep
     scenes.py       a few such jobs on two hosts, with half of the features and several mishaps
-    queues.py       a few jobs that contend for room, and nothing else: `mesos-actor sim --queues`
+    queues.py       a few jobs that contend for capacity, and nothing else: `mesos-actor sim --queues`
     tiny_runs.py    a few plain jobs and one aimed fault; the search plays two of these after the trial of each seed
     file_details.py   the further keys of a scene's files, and the mistakes of their drafts
     marathon_apps.py  a scene's services that were imported from Marathon

@@ -1,6 +1,6 @@
 """Draws a queue scene: a few jobs contend for one or two hosts, and nothing else happens.
 
-Mistakes in who gets room need a rare order of ends, offers and preemptions, so it takes thousands of runs to meet them.
+Mistakes in who gets capacity need a rare order of ends, offers and preemptions, so it takes thousands of runs to meet them.
 A queue scene leaves out all that has no bearing on that order, and costs a small part of another seed.
 """
 

@@ -80,7 +80,7 @@ def _conflict(facts: Facts, process: Process, other: Process) -> str:
 
 
 def _is_counted(facts: Facts, process: Process, time_s: float) -> bool:
-    """The room of a job that has ended is free while its tasks are being stopped."""
+    """The capacity of a job that has ended is free while its tasks are being stopped."""
     job = facts.job_of(process)
     return job is not None and facts.is_wanted(job, time_s + IN_FLIGHT_S) and process.ordered_s > time_s
 

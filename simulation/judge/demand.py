@@ -10,7 +10,7 @@ from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSecti
 from mesos_actor.simulation.judge.needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Process
-from mesos_actor.simulation.judge.room import Request
+from mesos_actor.simulation.judge.capacity import Request
 
 
 def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[Request]:

@@ -18,7 +18,7 @@ from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSecti
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.readiness import could_take_over, was_serving
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process, TroubleKind
-from mesos_actor.simulation.judge.room import LEAVING_S, Request, Vacancies
+from mesos_actor.simulation.judge.capacity import LEAVING_S, Request, Vacancies
 from mesos_actor.simulation.judge.sweeps import excuse_of_stop
 from mesos_actor.simulation.judge.waiting import may_be_planned_on
 
@@ -251,7 +251,7 @@ def _has_lost_a_rank(facts: Facts, job: JobTrace, group: TaskSection, process: P
     if any(facts.is_written_off(process, peer.ordered_s) for peer in peers if peer is not process):
         return True  # the other ranks have waited for its host in vain, by Exemption.GANG_AWAITS_HOST
     stopped = (peer for peer in peers if peer.ended_by is EndedBy.SCHEDULER and peer.end_s < time_s)
-    if any(facts.may_be_given_up(process, peer.ordered_s) and _has_lost_its_room(facts, peer) for peer in stopped):
+    if any(facts.may_be_given_up(process, peer.ordered_s) and _has_lost_its_capacity(facts, peer) for peer in stopped):
         return True
     for peer in peers:
         is_taken = peer.ended_by is not EndedBy.SCHEDULER and not peer.has_succeeded
@@ -260,8 +260,8 @@ def _has_lost_a_rank(facts: Facts, job: JobTrace, group: TaskSection, process: P
     return job.ordered_s("requeue", "cancel-task") <= time_s
 
 
-def _has_lost_its_room(facts: Facts, rank: Process) -> bool:
-    """Whether another job has started in the room of a rank that was stopped so that its gang could start over."""
+def _has_lost_its_capacity(facts: Facts, rank: Process) -> bool:
+    """Whether another job has started in the capacity of a rank that was stopped so that its gang could start over."""
     others = (other for other in facts.record.processes if other.host == rank.host and other.job_id != rank.job_id)
     return any(rank.end_s <= other.start_s <= rank.end_s + IN_FLIGHT_S for other in others)
 
@@ -329,7 +329,7 @@ def _is_scaled_down(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> 
     if files[0].every_host or wanted >= most:
         return False
 
-    # An order may take away a copy that runs while another one still waits for room.
+    # An order may take away a copy that runs while another one still waits for capacity.
     orders = [*retirements, *job.versions[1:]]
     is_recent = any(order.sent_s <= to_s and order.done_s >= from_s - MAX_SHUTDOWN_DELAY_S for order in orders)
     return len(copies) > wanted or is_recent
@@ -377,48 +377,48 @@ def _cause_of_preemption(facts: Facts, job: JobTrace, process: Process) -> Exemp
 
 
 def _claimants(facts: Facts, job: JobTrace, victim: Process) -> Iterator[tuple[Request, Exemption]]:
-    """Yield the waiting requests that have a right to the victim's room."""
+    """Yield the waiting requests that have a right to the victim's capacity."""
     time_s = min(victim.ordered_s, victim.signalled_s)
     from_s = facts.decided_after_s(time_s)
-    room = Vacancies.during(facts, from_s, time_s)
+    vacancies = Vacancies.during(facts, from_s, time_s)
     for other in facts.record.jobs:
-        right = None if other is job else _right_of(room, other, victim, from_s)
+        right = None if other is job else _right_of(vacancies, other, victim, from_s)
         if right is not None:
             yield from ((request, right) for request in possible_requests(facts, other, from_s, time_s))
 
 
-def _right_of(room: Vacancies, claimant: JobTrace, victim: Process, from_s: float) -> Exemption | None:
-    facts = room.facts
+def _right_of(vacancies: Vacancies, claimant: JobTrace, victim: Process, from_s: float) -> Exemption | None:
+    facts = vacancies.facts
     owner = facts.job_of(victim)
     assert owner is not None
     role = claimant.file.role
-    yields_to_colleague = claimant.user in facts.record.may_kill or facts.is_elastic(victim, room.time_s)
+    yields_to_colleague = claimant.user in facts.record.may_kill or facts.is_elastic(victim, vacancies.time_s)
     is_own = claimant.user == owner.user or (facts.record.has_teams and yields_to_colleague)
-    is_firm_copy = isinstance(owner.file, ServiceFile) and not facts.is_elastic(victim, room.time_s)
+    is_firm_copy = isinstance(owner.file, ServiceFile) and not facts.is_elastic(victim, vacancies.time_s)
     is_preemptible = isinstance(claimant.file, BatchFile) and claimant.file.preemptible
     if role == owner.file.role and is_own and not (is_firm_copy and is_preemptible):
-        highest = max(file.priority for file in facts.files(claimant, from_s, room.time_s))
-        if highest > min(file.priority for file in facts.files(owner, from_s, room.time_s)):
+        highest = max(file.priority for file in facts.files(claimant, from_s, vacancies.time_s))
+        if highest > min(file.priority for file in facts.files(owner, from_s, vacancies.time_s)):
             return Exemption.FOR_PRIORITY
 
-    guarantees = [quota for quota in facts.quotas(from_s, room.time_s) if quota.guarantees]
+    guarantees = [quota for quota in facts.quotas(from_s, vacancies.time_s) if quota.guarantees]
     is_owed = any(is_within(role, quota.role) for quota in guarantees)
-    if role != owner.file.role and is_owed and not _is_protected(room, owner, from_s):
+    if role != owner.file.role and is_owed and not _is_protected(vacancies, owner, from_s):
         return Exemption.FOR_GUARANTEE
 
-    if not facts.is_elastic(victim, room.time_s):
+    if not facts.is_elastic(victim, vacancies.time_s):
         return None
-    if _may_replace_a_copy(facts, claimant, room.time_s):
+    if _may_replace_a_copy(facts, claimant, vacancies.time_s):
         return Exemption.FOR_REPLACEMENT
-    is_old = room.time_s - victim.start_s >= facts.record.preemption_min_age_s * CLOCK_TOLERANCE
+    is_old = vacancies.time_s - victim.start_s >= facts.record.preemption_min_age_s * CLOCK_TOLERANCE
     if not (is_old or facts.has_wrong_clock()):
         return None
 
-    if room.time_s - claimant.submitted_s >= facts.record.overdue_after_s * CLOCK_TOLERANCE:
+    if vacancies.time_s - claimant.submitted_s >= facts.record.overdue_after_s * CLOCK_TOLERANCE:
         return Exemption.FOR_OVERDUE
     if (role, claimant.user) == (owner.file.role, owner.user):
         return Exemption.FOR_OWN_JOB if isinstance(owner.file, ServiceFile) else None
-    return Exemption.FOR_FAIR_SHARE if _may_hold_less(room, claimant, owner, from_s) else None
+    return Exemption.FOR_FAIR_SHARE if _may_hold_less(vacancies, claimant, owner, from_s) else None
 
 
 def _may_replace_a_copy(facts: Facts, job: JobTrace, time_s: float) -> bool:
@@ -438,29 +438,29 @@ def _may_replace_a_copy(facts: Facts, job: JobTrace, time_s: float) -> bool:
     return False
 
 
-def _is_protected(room: Vacancies, owner: JobTrace, from_s: float) -> bool:
+def _is_protected(vacancies: Vacancies, owner: JobTrace, from_s: float) -> bool:
     """Whether the owner's role was within its guarantee."""
-    orders = [order for order in room.facts.record.quotas if order.quota.role == owner.file.role]
+    orders = [order for order in vacancies.facts.record.quotas if order.quota.role == owner.file.role]
     if not orders or min(order.done_s for order in orders) > from_s:
         return False
-    held = room.held_by(owner.file.role)
-    quotas = [quota for quota in room.facts.quotas(from_s, room.time_s) if quota.role == owner.file.role]
+    held = vacancies.held_by(owner.file.role)
+    quotas = [quota for quota in vacancies.facts.quotas(from_s, vacancies.time_s) if quota.role == owner.file.role]
     return all(
         quota.guarantees and all(held[name] <= most for name, most in quota.guarantees.items()) for quota in quotas
     )
 
 
-def _may_hold_less(room: Vacancies, claimant: JobTrace, owner: JobTrace, from_s: float) -> bool:
-    facts = room.facts
+def _may_hold_less(vacancies: Vacancies, claimant: JobTrace, owner: JobTrace, from_s: float) -> bool:
+    facts = vacancies.facts
     has_subroles = "/" in claimant.file.role or "/" in owner.file.role
-    if facts.record.has_weights or has_subroles or not facts.is_calm(from_s, room.time_s):
+    if facts.record.has_weights or has_subroles or not facts.is_calm(from_s, vacancies.time_s):
         return True
 
     by_user = claimant.file.role == owner.file.role
     passing = (
-        process for process in room.processes if not (process.works_at(from_s) and process.works_at(room.time_s))
+        process for process in vacancies.processes if not (process.works_at(from_s) and process.works_at(vacancies.time_s))
     )
-    return room.without(passing).share_of(claimant, by_user=by_user) < room.share_of(owner, by_user=by_user)
+    return vacancies.without(passing).share_of(claimant, by_user=by_user) < vacancies.share_of(owner, by_user=by_user)
 
 
 def _check_benefit(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Breach]:
@@ -495,7 +495,7 @@ def _excuse_by_newcomer(facts: Facts, claimant: JobTrace, victim: Process, from_
 
 
 def _excuse_by_change(facts: Facts, victim: Process, from_s: float) -> Exemption | None:
-    """Whether the host fell sick, or a quota was set, after the victim was chosen and before its room was free."""
+    """Whether the host fell sick, or a quota was set, after the victim was chosen and before its capacity was free."""
     sicknesses = (sickness for sickness in facts.record.sicknesses if sickness.host == victim.host)
     if any(from_s - sickness.notice_s < sickness.start_s <= victim.end_s for sickness in sicknesses):
         return Exemption.SICK_HOST
@@ -504,7 +504,7 @@ def _excuse_by_change(facts: Facts, victim: Process, from_s: float) -> Exemption
 
 
 def _check_need(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Breach]:
-    """A victim whose job gets the same room back at once, while nothing else has left the host, was not in the way."""
+    """A victim whose job gets the same capacity back at once, while nothing else has left the host, was not in the way."""
     from_s = min(victim.ordered_s, victim.signalled_s)
     shape = facts.shape_of(victim)
     attempts = facts.attempts[facts.instance_of[victim]]
@@ -512,7 +512,7 @@ def _check_need(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Breach
     if again is None or again.host != victim.host or again.start_s > victim.end_s + PATIENCE_S:
         return
     if facts.record.has_other_frameworks or facts.record.quotas or (isinstance(shape, TaskSection) and shape.revocable):
-        return  # the room may have been needed in a quota, or by somebody whom the judge does not see
+        return  # the capacity may have been needed in a quota, or by somebody whom the judge does not see
 
     to_s = again.start_s + 2 * IN_FLIGHT_S
     if to_s > facts.record.end_s or not facts.is_calm(from_s, to_s) or _has_orders(facts, from_s - IN_FLIGHT_S, to_s):
@@ -522,8 +522,8 @@ def _check_need(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Breach
     claimants = {request.job for request, _ in _claimants(facts, job, victim)}
     others = (process for process in facts.on_host[victim.host] if facts.job_of(process) in claimants)
     newcomers = [process for process in others if from_s <= process.start_s <= to_s]
-    if is_alone and newcomers and _why_room_came_back(facts, victim, again, claimants, newcomers) is None:
-        text = f"{facts.instance_of[victim]} was preempted, and fits on {victim.host} beside what it made room for"
+    if is_alone and newcomers and _why_capacity_came_back(facts, victim, again, claimants, newcomers) is None:
+        text = f"{facts.instance_of[victim]} was preempted, and fits on {victim.host} beside what it freed capacity for"
         yield Breach(Promise.PREEMPTION_PAYS, from_s, text)
 
 
@@ -534,16 +534,16 @@ def _is_fellow_victim(process: Process, victim: Process) -> bool:
     return process.ended_by is EndedBy.PREEMPTION and is_together
 
 
-def _why_room_came_back(
+def _why_capacity_came_back(
     facts: Facts, victim: Process, again: Process, claimants: set[JobTrace], newcomers: list[Process]
 ) -> Exemption | None:
-    """Why room that was needed when the victim was chosen may be spare when the victim starts `again`."""
+    """Why capacity that was needed when the victim was chosen may be spare when the victim starts `again`."""
     from_s = min(victim.ordered_s, victim.signalled_s)
     arrived = set(filter(None, map(facts.job_of, newcomers)))
     for job in claimants - arrived:
         has_started_elsewhere = any(from_s <= process.start_s <= victim.end_s for process in facts.of_job[job])
         if has_started_elsewhere and not possible_requests(facts, job, victim.end_s, victim.end_s):
-            return Exemption.FOUND_OTHER_ROOM
+            return Exemption.FOUND_OTHER_CAPACITY
 
     # A plan moves only if something happens, such as the end of a task on another host.
     ends_s = (process.end_s for process in facts.record.processes if process.host != victim.host)
@@ -562,7 +562,7 @@ def _has_gone_on(facts: Facts, request: Request, from_s: float, to_s: float) -> 
 
 
 def _excuse_for_no_start(facts: Facts, request: Request, time_s: float) -> Exemption | None:
-    """A task that has its room, and waits there for the address of a service that is down, is not in the ledger."""
+    """A task that has its capacity, and waits there for the address of a service that is down, is not in the ledger."""
     for name in request.shape.awaited_services:
         copies = (copy for job, _ in facts.services if job.name == name for copy in facts.of_job[job])
         if not any(copy.start_s <= time_s + ADDRESS_PATIENCE_S and copy.works_until_s > time_s for copy in copies):

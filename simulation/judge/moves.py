@@ -9,7 +9,7 @@ from mesos_actor.simulation.judge.files import ServiceFile
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.readiness import is_ready_throughout
 from mesos_actor.simulation.judge.record import MoveOrder, Process, Record
-from mesos_actor.simulation.judge.room import Request, Vacancies
+from mesos_actor.simulation.judge.capacity import Request, Vacancies
 
 
 def check_moves(facts: Facts) -> Iterator[Breach]:
@@ -56,8 +56,8 @@ def _check_beginning(facts: Facts, move: MoveOrder) -> Iterator[Breach]:
     if any(facts.is_written_off(process, to_s) for process in instances):
         return  # the volume's host may be away, or the minimum may need this instance
     ready = sum(is_ready_throughout(process, move.sent_s, to_s) for process in instances)
-    room = Vacancies.during(facts, move.sent_s, to_s).beside_kept_rooms(job, move.sent_s)
-    if ready > job.file.minimum and room.fits(Request(job, job.file, host=move.target)):
+    vacancies = Vacancies.during(facts, move.sent_s, to_s).beside_kept_capacity(job, move.sent_s)
+    if ready > job.file.minimum and vacancies.fits(Request(job, job.file, host=move.target)):
         yield Breach(Promise.MOVES_KEEP_DATA, to_s, f"the move of {move.volume} to {move.target} has not begun")
 
 

@@ -1,4 +1,4 @@
-"""What a task needs besides room: its image, its secrets and its volumes."""
+"""What a task needs besides capacity: its image, its secrets and its volumes."""
 
 from __future__ import annotations
 

@@ -64,13 +64,13 @@ class Exemption(enum.Enum):
     but a fault.
     """
 
-    # Why work may wait beside free room.
+    # Why work may wait beside free capacity.
     PLANNED_START = (
         "work/queue.md",
         "Later jobs may pass the planned job only if they end before that time, or fit beside the planned job.",
     )
-    DECLINED_ROOM = "work/queue.md", "A framework that has declined the gathered room waits longer for the next try"
-    ROOM_IS_KEPT = "work/services.md", "A copy that has run **keeps its resources**"
+    DECLINED_CAPACITY = "work/queue.md", "A framework that has declined the gathered capacity waits longer for the next try"
+    CAPACITY_IS_KEPT = "work/services.md", "A copy that has run **keeps its resources**"
     GOES_BEFORE_REPLACEMENTS = "work/services.md", "Only a role below its guarantee, or a higher priority, goes earlier"
     HAS_MORE = "work/elastic.md", "If fair share does not put you first, that happens when your job is overdue"
     GUARANTEE_IS_KEPT = "operate/quotas.md", "An unused guarantee stays idle"
@@ -96,7 +96,7 @@ class Exemption(enum.Enum):
         "operate/recovery.md",
         "suspects its own network, and gives up no host for five minutes",
     )
-    GANG_AWAITS_HOST = "work/gangs.md", "The other ranks run on until there is room to replace the missing ones"
+    GANG_AWAITS_HOST = "work/gangs.md", "The other ranks run on until there is capacity to replace the missing ones"
     HELD_BY_RESTORE = "operate/recovery.md", "The batches and cron jobs of the backup are **held**"
     RESTORE_AWAITS_HOSTS = "operate/recovery.md", "No task of any job starts until all hosts are back"
     NEWER_THAN_BACKUP = "operate/recovery.md", "keeps its running tasks, but starts no other tasks"
@@ -141,20 +141,20 @@ class Exemption(enum.Enum):
     FOR_GUARANTEE = "operate/quotas.md", "The waiting task is within its role's guarantee but fits nowhere."
     FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
     FOR_FAIR_SHARE = "work/elastic.md", "A preemptible task is stopped for another role, or another user of its role"
-    FOR_REPLACEMENT = "work/services.md", "may take the room of [preemptible work](elastic.md) at once"
+    FOR_REPLACEMENT = "work/services.md", "may take the capacity of [preemptible work](elastic.md) at once"
     FOR_OWN_JOB = (
         "work/elastic.md",
         "A service's extra copies are also stopped in this way for the other jobs of the same user.",
     )
     FOR_OVERDUE = (
         "work/elastic.md",
-        "Any preemptible work gives up room for a single task or gang of a job that is overdue",
+        "Any preemptible work gives up capacity for a single task or gang of a job that is overdue",
     )
     REVOKED = "operate/quotas.md", "When the regular tasks need their share back, the agent kills revocable ones"
     SCHEDULER_GAVE_UP = "reference/job-files.md", "How long the tasks keep running if its scheduler keeps failing."
 
     # Why a preemption may turn out to be of no use.
-    FOUND_OTHER_ROOM = "operate/quotas.md", "The waiting job may find other room while the victims stop."
+    FOUND_OTHER_CAPACITY = "operate/quotas.md", "The waiting job may find other capacity while the victims stop."
     OUTRANKED = "operate/quotas.md", "A job with a still higher priority that arrives while the victims stop"
     QUOTA_HAS_CHANGED = "operate/quotas.md", "A quota that is set meanwhile binds the waiting job too."
     PLAN_HAS_MOVED = "operate/quotas.md", "the planned start may move to other hosts"

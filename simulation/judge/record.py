@@ -90,7 +90,7 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
 
     @property
     def is_helper(self) -> bool:
-        """Whether it is a sidecar or an init step, which takes room but is no attempt or copy of its own."""
+        """Whether it is a sidecar or an init step, which takes capacity but is no attempt or copy of its own."""
         return ":" in self.task_id
 
     @property
@@ -431,8 +431,8 @@ class Record(msgspec.Struct, kw_only=True):
     processes: list[Process] = []
     """The ledger, in the order of the starts."""
     image_waits: list[ImageWait] = []
-    held_rooms: list[Process] = []
-    """Stand-ins for the tasks that had their room, and waited there for an image or for a service's address."""
+    held_capacities: list[Process] = []
+    """Stand-ins for the tasks that had their capacity, and waited there for an image or for a service's address."""
     hosts: list[Host] = []
     jobs: list[JobTrace] = []
     cron_jobs: list[CronJob] = []

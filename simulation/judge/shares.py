@@ -14,12 +14,12 @@ from mesos_actor.simulation.judge.demand import sure_requests
 from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import Amounts, Guest, Host, JobTrace, Process
-from mesos_actor.simulation.judge.room import Vacancies, is_open
+from mesos_actor.simulation.judge.capacity import Vacancies, is_open
 
 MAX_TURNOVERS = 6
 """How many times the cluster's size a richer user may start, on hosts that would suit a poorer user who waits."""
 MAX_PAUSED_TURNOVERS = 40
-"""The same by Exemption.DECLINED_ROOM, for a framework that avoids hosts or has been idle."""
+"""The same by Exemption.DECLINED_CAPACITY, for a framework that avoids hosts or has been idle."""
 MAX_USERS = 8
 """Only the first users are compared, because each pair costs a pass over the ledger."""
 
@@ -96,7 +96,7 @@ class _ShareLedger:
         return all(isinstance(work, JobTrace) and self._facts.has_stopped_waiting(work, time_s) for work in works)
 
     def _find_owed_hosts(self, poor: _User, rich: _User, from_s: float, to_s: float) -> set[str]:
-        """The hosts where the ends of the rich user's tasks would make room for a task that the poor user is owed."""
+        """The hosts where the ends of the rich user's tasks would free up capacity for a task that the poor user is owed."""
         if not self._facts.is_calm(from_s, to_s):
             return set()
 

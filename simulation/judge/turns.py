@@ -9,7 +9,7 @@ from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Fac
 from mesos_actor.simulation.judge.files import BatchFile, TaskSection, seconds
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Host, JobTrace, Process
-from mesos_actor.simulation.judge.room import JOINING_S, Request, Vacancies, closure_of
+from mesos_actor.simulation.judge.capacity import JOINING_S, Request, Vacancies, closure_of
 
 MAX_CHECKED = 20
 """Starts of one job that are checked. Each check reads the whole ledger."""
@@ -18,7 +18,7 @@ MAX_JOBS = 100
 SLIP_S = 10
 """How much later than planned a start may come, since tasks take a moment to start and to end."""
 SOMEDAY = 1e9
-"""The end of a task without a time limit. Room is kept for that end, and nobody can say until when."""
+"""The end of a task without a time limit. Capacity is kept for that end, and nobody can say until when."""
 NOTEBOOK_S = 300
 """A task without a time limit that has run for this long may be taken for one that never ends."""
 SAME_MOMENT_S = 0.05
@@ -73,8 +73,8 @@ def _check_start(facts: Facts, job: JobTrace, process: Process) -> Breach | None
 
     (request,) = requests
     hosts = Vacancies.during(facts, from_s, time_s).hosts
-    room = Vacancies.during(facts, time_s, time_s).with_hosts(hosts).beside_kept_rooms(job, time_s)
-    start_s = _delayed_start_s(room, request, process)
+    vacancies = Vacancies.during(facts, time_s, time_s).with_hosts(hosts).beside_kept_capacity(job, time_s)
+    start_s = _delayed_start_s(vacancies, request, process)
     if start_s == NEVER or facts.record.pools or any(host.is_ephemeral for host in hosts):
         return None
 
@@ -82,17 +82,17 @@ def _check_start(facts: Facts, job: JobTrace, process: Process) -> Breach | None
     present = [host for host in facts.record.hosts if host.since_s <= time_s < host.gone_s]
     usable = [host for host in present if host in hosts or _is_optional(facts, host, from_s, time_s)]
     anywhere = request._replace(avoids_failing_hosts=False)
-    if start_s > time_s and _delayed_start_s(room.with_hosts(usable), anywhere, process) == NEVER:
+    if start_s > time_s and _delayed_start_s(vacancies.with_hosts(usable), anywhere, process) == NEVER:
         return None
 
     # Of several tasks that end at the same moment, the leader hears one by one.
     ended = [other for other in facts.record.processes if 0 <= time_s - other.end_s < SAME_MOMENT_S]
     for unheard in ended if len(ended) > 1 else ():
-        earlier = Vacancies(facts, hosts, [*room.processes, unheard], time_s)
+        earlier = Vacancies(facts, hosts, [*vacancies.processes, unheard], time_s)
         if start_s == time_s and _delayed_start_s(earlier, request, process) == NEVER:
             return None
 
-    text = f"{facts.instance_of[process]} took room on {process.host} that {job.name}, which is ahead of it, needs"
+    text = f"{facts.instance_of[process]} took capacity on {process.host} that {job.name}, which is ahead of it, needs"
     if start_s < SOMEDAY:
         text += f" at {start_s:.0f} s"
     return Breach(Promise.TURNS_ARE_KEPT, time_s, text, is_slow=facts.has_stopped_waiting(job, time_s))
@@ -109,32 +109,32 @@ def _is_optional(facts: Facts, host: Host, from_s: float, to_s: float) -> bool:
     return is_new or closure_of(facts, host, from_s, to_s) in (Exemption.FAILING_HOST, Exemption.RESERVED)
 
 
-def _delayed_start_s(room: Vacancies, request: Request, process: Process) -> float:
+def _delayed_start_s(vacancies: Vacancies, request: Request, process: Process) -> float:
     """The planned start of the request, if the process delays that start; otherwise NEVER."""
-    facts = room.facts
-    ends_s = {other: _latest_end_s(facts, other, room.time_s) for other in room.processes}
-    for other in room.processes:
+    facts = vacancies.facts
+    ends_s = {other: _latest_end_s(facts, other, vacancies.time_s) for other in vacancies.processes}
+    for other in vacancies.processes:
         # A task without a limit that has passed the job must fit beside the job, since it may outlast all others.
         # One that is being killed cannot.
         owner = facts.job_of(other)
-        is_new = other.start_s > room.time_s - 2 * IN_FLIGHT_S and other.signalled_s > room.time_s
+        is_new = other.start_s > vacancies.time_s - 2 * IN_FLIGHT_S and other.signalled_s > vacancies.time_s
         if is_new and owner is not None and _comes_after(owner, request.job) and ends_s[other] == SOMEDAY:
             ends_s[other] = NEVER
 
-    start_s = _planned_start_s(room.without([process]), request, ends_s)
-    return start_s if _planned_start_s(room, request, ends_s) > start_s + SLIP_S else NEVER
+    start_s = _planned_start_s(vacancies.without([process]), request, ends_s)
+    return start_s if _planned_start_s(vacancies, request, ends_s) > start_s + SLIP_S else NEVER
 
 
-def _planned_start_s(room: Vacancies, request: Request, ends_s: dict[Process, float]) -> float:
-    """The earliest time at which these ends of the running tasks make room for the request."""
-    for time_s in sorted({room.time_s, *ends_s.values()} - {NEVER}):
-        if room.without(process for process, end_s in ends_s.items() if end_s <= time_s).fits(request):
+def _planned_start_s(vacancies: Vacancies, request: Request, ends_s: dict[Process, float]) -> float:
+    """The earliest time at which these ends of the running tasks free up capacity for the request."""
+    for time_s in sorted({vacancies.time_s, *ends_s.values()} - {NEVER}):
+        if vacancies.without(process for process, end_s in ends_s.items() if end_s <= time_s).fits(request):
             return time_s
     return NEVER
 
 
 def _latest_end_s(facts: Facts, process: Process, now_s: float) -> float:
-    """The end for which room is kept, by "Large jobs: planned starts and backfill" in docs/work/queue.md."""
+    """The end for which capacity is kept, by "Large jobs: planned starts and backfill" in docs/work/queue.md."""
     group = facts.shape_of(process)
     job = facts.job_of(process)
     if job is None or len(job.versions) > 1 or not isinstance(group, TaskSection):
@@ -145,7 +145,7 @@ def _latest_end_s(facts: Facts, process: Process, now_s: float) -> float:
 
 
 def _check_overdue(facts: Facts, job: JobTrace) -> Breach | None:
-    """An overdue job that has not started is not passed again and again by tasks whose room it could have used."""
+    """An overdue job that has not started is not passed again and again by tasks whose capacity it could have used."""
     first_s = min((other.start_s for other in facts.of_job[job]), default=facts.record.end_s)
     is_next = all(
         other.ended_s < job.accepted_s or other is job for other in facts.record.jobs if other.user == job.user

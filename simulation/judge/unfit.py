@@ -46,7 +46,7 @@ def _find_obstacle(record: Record, shape: TaskNeeds) -> str:
             return f"it needs {name}:{amount_text(name, amount)}, and no host has that much"
     together = len(shape.chosen) if isinstance(shape, TaskSection) and shape.gang else 1
     if shape.amounts and sum(_count_places(host, shape) for host in hosts) < together:
-        return "the hosts have no room for all that it needs at once"
+        return "the hosts have no capacity for all that it needs at once"
 
     missing = set(shape.secrets) - {order.name for order in record.secrets}
     return f"nobody has set the secret {min(missing)}" if missing else ""

@@ -13,7 +13,7 @@ from mesos_actor.simulation.judge.needs import host_of_mounts, may_lack_needs
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.readiness import is_ready_throughout
 from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Version
-from mesos_actor.simulation.judge.room import Request, Vacancies
+from mesos_actor.simulation.judge.capacity import Request, Vacancies
 
 SETTLED_S = 180
 """An update is judged only if the one before it has had this long."""
@@ -31,7 +31,7 @@ def check_updates(facts: Facts) -> Iterator[Breach]:
 
 
 def _check_beginning(facts: Facts, job: JobTrace, version: Version) -> Iterator[Breach]:
-    """An `apply` starts its version, if there is room for one copy or room comes free."""
+    """An `apply` starts its version, if there is capacity for one copy or capacity comes free."""
     file = version.file
     assert isinstance(file, ServiceFile)
     from_s = version.done_s
@@ -59,14 +59,14 @@ def _check_beginning(facts: Facts, job: JobTrace, version: Version) -> Iterator[
         owner = facts.job_of(other)
         if owner is None or not isinstance(owner.file, BatchFile):
             continue
-        room = Vacancies.during(facts, other.start_s, other.start_s).without([other])
-        if room.fits(request) and room.right_before(owner, file) is None:
-            text += f", although room for one came free on {other.host} at {other.start_s:.0f} s"
+        vacancies = Vacancies.during(facts, other.start_s, other.start_s).without([other])
+        if vacancies.fits(request) and vacancies.right_before(owner, file) is None:
+            text += f", although capacity for one came free on {other.host} at {other.start_s:.0f} s"
             yield Breach(Promise.UPDATES_ARRIVE, to_s, text, is_slow=bool(starts_s))
             return
 
-    if Vacancies.during(facts, from_s, to_s).beside_kept_rooms(job, from_s).fits(request):
-        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was room for one", is_slow=bool(starts_s))
+    if Vacancies.during(facts, from_s, to_s).beside_kept_capacity(job, from_s).fits(request):
+        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was capacity for one", is_slow=bool(starts_s))
 
 
 def _check_progress(facts: Facts, job: JobTrace, previous: Version, version: Version) -> Iterator[Breach]:
@@ -97,9 +97,9 @@ def _check_progress(facts: Facts, job: JobTrace, previous: Version, version: Ver
     if any(facts.is_written_off(process, to_s) for process in present):
         return  # it counts as down, and `check_waiting` judges its replacement
 
-    room = Vacancies.during(facts, from_s, to_s).beside_kept_rooms(job, from_s)
-    has_room = file.stops_first or (not facts.record.has_other_frameworks and room.fits(Request(job, file)))
-    if has_room and len(new) < len(present):
+    vacancies = Vacancies.during(facts, from_s, to_s).beside_kept_capacity(job, from_s)
+    has_capacity = file.stops_first or (not facts.record.has_other_frameworks and vacancies.fits(Request(job, file)))
+    if has_capacity and len(new) < len(present):
         text = f"the update of {job.name} stands still after {len(new)} of {file.instances} instances"
         yield Breach(Promise.UPDATES_ARRIVE, to_s, text)
 

@@ -14,7 +14,7 @@ from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSecti
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
-from mesos_actor.simulation.judge.room import JOINING_S, TAKEN_AWAY, Request, Vacancies, right_to_room
+from mesos_actor.simulation.judge.capacity import JOINING_S, TAKEN_AWAY, Request, Vacancies, right_to_capacity
 
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
 """The kinds of problem by which `status` tells of a lost host."""
@@ -33,12 +33,12 @@ class Debt(NamedTuple):
 
 
 class _Plan(NamedTuple):
-    """A request for which room may be kept."""
+    """A request for which capacity may be kept."""
 
     job: JobTrace
     group: str
     hosts: set[Host]
-    """Where that room may be."""
+    """Where that capacity may be."""
 
 
 def check_waiting(facts: Facts) -> Iterator[Breach]:
@@ -69,14 +69,14 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[Request, 
     if not requests:
         return
 
-    room = Vacancies.during(facts, from_s, to_s)
-    owed = [request for request in requests if _debt_of_copy(room, request) or _debt_of_start(room, request, [])]
-    plans = list(_possible_plans(room, from_s)) if owed else []  # they are costly, and can only excuse
+    vacancies = Vacancies.during(facts, from_s, to_s)
+    owed = [request for request in requests if _debt_of_copy(vacancies, request) or _debt_of_start(vacancies, request, [])]
+    plans = list(_possible_plans(vacancies, from_s)) if owed else []  # they are costly, and can only excuse
     for request in owed:
         others = [plan for plan in plans if (plan.job, plan.group) != (request.job, request.shape.name)]
-        left = room.beside_kept_rooms(request.job, from_s)
-        debt = _debt_of_copy(room, request) or _debt_of_start(left, request, others)
-        if debt is not None and excuse_of(room, request) is None:
+        left = vacancies.beside_kept_capacity(request.job, from_s)
+        debt = _debt_of_copy(vacancies, request) or _debt_of_start(left, request, others)
+        if debt is not None and excuse_of(vacancies, request) is None:
             yield request, debt
 
 
@@ -86,62 +86,62 @@ def _has_started(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> boo
 
 def _ends_by_itself(facts: Facts, process: Process) -> bool:
     job = facts.job_of(process)
-    if not process.job_id:  # it stands for a kept room
+    if not process.job_id:  # it stands for kept capacity
         return False
     return job is None or isinstance(job.file, BatchFile) or bool(job.file.parent)
 
 
-def _possible_plans(room: Vacancies, from_s: float) -> Iterator[_Plan]:
-    facts = room.facts
-    passing = [process for process in room.processes if _ends_by_itself(facts, process)]
+def _possible_plans(vacancies: Vacancies, from_s: float) -> Iterator[_Plan]:
+    facts = vacancies.facts
+    passing = [process for process in vacancies.processes if _ends_by_itself(facts, process)]
     if not passing:
         return
 
-    # Room may be kept on any host, also one that is about to open, and in a quota.
-    hosts = [host for host in facts.record.hosts if host.since_s <= room.time_s < host.gone_s]
-    later = room.without(passing).with_hosts(hosts)
+    # Capacity may be kept on any host, also one that is about to open, and in a quota.
+    hosts = [host for host in facts.record.hosts if host.since_s <= vacancies.time_s < host.gone_s]
+    later = vacancies.without(passing).with_hosts(hosts)
     plans = []
     fitting = []
     for job in facts.record.jobs:
-        for request in possible_requests(facts, job, from_s, room.time_s):
+        for request in possible_requests(facts, job, from_s, vacancies.time_s):
             is_foreseeable = request.shape.is_foreseeable and not request.workers and not request.shape.uses_volumes
             anywhere = request._replace(avoids_failing_hosts=False)
-            if is_foreseeable and room.fits(request):
+            if is_foreseeable and vacancies.fits(request):
                 fitting.append(request)
             elif not is_foreseeable or later.has_space(anywhere):
                 is_on_hosts = is_foreseeable and not facts.record.quotas
                 plans.append(_Plan(job, request.shape.name, set(later.hosts_for(anywhere) if is_on_hosts else hosts)))
     yield from plans
 
-    # A job that fits only into room that is kept for another job waits too, and so may have a planned start elsewhere.
+    # A job that fits only into capacity that is kept for another job waits too, and so may have a planned start elsewhere.
     for request in fitting:
-        if _excuse_by_plans(room, request, plans):
+        if _excuse_by_plans(vacancies, request, plans):
             yield _Plan(request.job, request.shape.name, set(later.hosts_for(request)))
 
 
 def may_be_planned_on(facts: Facts, host: str, time_s: float, besides: set[JobTrace]) -> bool:
-    """Whether room on this host may have been kept for the planned start of another job than these."""
+    """Whether capacity on this host may have been kept for the planned start of another job than these."""
     from_s = facts.decided_after_s(time_s)
     plans = _possible_plans(Vacancies.during(facts, from_s, time_s), from_s)
     return any(plan.job not in besides and facts.hosts[host] in plan.hosts for plan in plans)
 
 
-def _excuse_by_plans(room: Vacancies, request: Request, plans: list[_Plan]) -> Exemption | None:
-    """Whether the request fits only on hosts whose room may be kept for others."""
+def _excuse_by_plans(vacancies: Vacancies, request: Request, plans: list[_Plan]) -> Exemption | None:
+    """Whether the request fits only on hosts whose capacity may be kept for others."""
     kept = {host for plan in plans for host in plan.hosts}
-    rest = room.with_hosts([host for host in room.hosts if host not in kept])
+    rest = vacancies.with_hosts([host for host in vacancies.hosts if host not in kept])
     return Exemption.PLANNED_START if plans and not rest.fits(request) else None
 
 
-def excuse_of(room: Vacancies, request: Request) -> Exemption | None:
-    """Why a service need not replace a copy, wherever there is room."""
+def excuse_of(vacancies: Vacancies, request: Request) -> Exemption | None:
+    """Why a service need not replace a copy, wherever there is free capacity."""
     file = request.shape
     if not isinstance(file, ServiceFile):
         return None
-    facts = room.facts
+    facts = vacancies.facts
     copies = facts.of_job[request.job]
-    ended = [copy for copy in copies if copy.end_s <= room.time_s or facts.is_written_off(copy, room.time_s)]
-    if file.at_most_one and any(facts.is_absent(host, room.time_s) for host in facts.hosts):
+    ended = [copy for copy in copies if copy.end_s <= vacancies.time_s or facts.is_written_off(copy, vacancies.time_s)]
+    if file.at_most_one and any(facts.is_absent(host, vacancies.time_s) for host in facts.hosts):
         return Exemption.AWAITS_LOST_COPY
     lost = {(process.index, process.host) for process in ended if facts.may_be_given_up(process, process.end_s + 1)}
     losses = Counter(index for index, _ in lost)
@@ -172,118 +172,118 @@ def _backoff_s(facts: Facts, request: Request, time_s: float) -> float:
     return min(longest_s, seconds(file.backoff) * 2.0 ** min(failures.total(), 30))
 
 
-def _debt_of_copy(room: Vacancies, request: Request) -> Debt | None:
+def _debt_of_copy(vacancies: Vacancies, request: Request) -> Debt | None:
     """A copy that has run is owed its place on its host, as long as that host is there."""
-    facts = room.facts
+    facts = vacancies.facts
     file = request.shape
     if not isinstance(file, ServiceFile):
         return None
     copies = [
         process
         for process in facts.of_job[request.job]
-        if process.start_s <= room.time_s and request.host in ("", process.host)
+        if process.start_s <= vacancies.time_s and request.host in ("", process.host)
     ]
-    last = max((copy for copy in copies if copy.end_s <= room.time_s), key=lambda process: process.end_s, default=None)
+    last = max((copy for copy in copies if copy.end_s <= vacancies.time_s), key=lambda process: process.end_s, default=None)
     if last is None:
         return None
 
-    patience_s = PATIENCE_S + _backoff_s(facts, request, room.time_s)
+    patience_s = PATIENCE_S + _backoff_s(facts, request, vacancies.time_s)
     had = sum(copy.overlaps(last.end_s - 0.001, last.end_s - 0.001) for copy in copies)
-    has = sum(copy.end_s > room.time_s for copy in copies)
-    is_own_loss = last.ended_by not in TAKEN_AWAY and not facts.cordons(last.host, last.start_s, room.time_s)
-    versions = facts.service_files(request.job, last.end_s, room.time_s)
+    has = sum(copy.end_s > vacancies.time_s for copy in copies)
+    is_own_loss = last.ended_by not in TAKEN_AWAY and not facts.cordons(last.host, last.start_s, vacancies.time_s)
+    versions = facts.service_files(request.job, last.end_s, vacancies.time_s)
     if not file.every_host and any(version.most <= has for version in versions):
         return None  # it was scaled away
-    heirs = [process for process in room.processes if process.host == last.host and process.start_s >= last.end_s]
+    heirs = [process for process in vacancies.processes if process.host == last.host and process.start_s >= last.end_s]
     at_home = request._replace(host=last.host)
-    if has >= had or not is_own_loss or room.has_space(request) or not room.without(heirs).fits(at_home):
+    if has >= had or not is_own_loss or vacancies.has_space(request) or not vacancies.without(heirs).fits(at_home):
         return None
     takers = filter(None, map(facts.job_of, heirs))
-    if any(room.without(heirs).right_before(taker, file) for taker in takers):
+    if any(vacancies.without(heirs).right_before(taker, file) for taker in takers):
         return None
     of_index = [copy for copy in copies if copy.index == last.index]
-    if right_to_room(facts, of_index, room.time_s) is Exemption.KEEPS_FAILING:
+    if right_to_capacity(facts, of_index, vacancies.time_s) is Exemption.KEEPS_FAILING:
         return None
-    why = f"its copy has run on {last.host}, whose room has gone to others"
+    why = f"its copy has run on {last.host}, whose capacity has gone to others"
     return Debt(Promise.SERVICES_STAY_UP, why, patience_s)
 
 
-def _debt_of_start(room: Vacancies, request: Request, plans: list[_Plan]) -> Debt | None:
-    facts = room.facts
+def _debt_of_start(vacancies: Vacancies, request: Request, plans: list[_Plan]) -> Debt | None:
+    facts = vacancies.facts
     has_run = isinstance(request.shape, ServiceFile) and bool(facts.of_job[request.job])
     promise = Promise.SERVICES_STAY_UP if has_run else Promise.WORK_STARTS
-    patience_s = PATIENCE_S + _backoff_s(facts, request, room.time_s)
-    if room.fits(request):
-        return None if _excuse_by_plans(room, request, plans) else Debt(promise, "there is room for it", patience_s)
-    if _fits_on_new_hosts(room, request):
+    patience_s = PATIENCE_S + _backoff_s(facts, request, vacancies.time_s)
+    if vacancies.fits(request):
+        return None if _excuse_by_plans(vacancies, request, plans) else Debt(promise, "there is capacity for it", patience_s)
+    if _fits_on_new_hosts(vacancies, request):
         return Debt(promise, "a pool could start a host for it", patience_s + PATIENCE_S)
-    if _may_preempt(room, request, plans):
+    if _may_preempt(vacancies, request, plans):
         patience_s += facts.record.preemption_max_grace_s
         return Debt(promise, "it has the right to preempt the tasks that are in its way", patience_s)
     if plans:
         return None
-    return _debt_beside_elastic_work(room, request, Debt(promise, "", patience_s))
+    return _debt_beside_elastic_work(vacancies, request, Debt(promise, "", patience_s))
 
 
-def _may_preempt(room: Vacancies, request: Request, plans: list[_Plan]) -> bool:
+def _may_preempt(vacancies: Vacancies, request: Request, plans: list[_Plan]) -> bool:
     """Whether a batch fits in the place of batches that yield to it, and only such batches wait beside it."""
     file = request.job.file
     if not isinstance(file, BatchFile) or file.preemptible or request.workers:
         return False
 
-    yielding = {job for job, _ in room.facts.batches if _yields_to(room, job, request)}
+    yielding = {job for job, _ in vacancies.facts.batches if _yields_to(vacancies, job, request)}
     if not yielding or any(plan.job not in yielding for plan in plans):
         return False
-    return room.without(process for job in yielding for process in room.facts.of_job[job]).fits(request)
+    return vacancies.without(process for job in yielding for process in vacancies.facts.of_job[job]).fits(request)
 
 
-def _yields_to(room: Vacancies, job: JobTrace, request: Request) -> bool:
+def _yields_to(vacancies: Vacancies, job: JobTrace, request: Request) -> bool:
     """Whether the request certainly may stop the batch's tasks, for a priority or for a guarantee."""
-    facts = room.facts
+    facts = vacancies.facts
     role = request.job.file.role
     if job.file.role == role:
-        lowest = min(file.priority for file in facts.files(request.job, room.time_s, room.time_s))
-        highest = max(file.priority for file in facts.files(job, room.time_s, room.time_s))
+        lowest = min(file.priority for file in facts.files(request.job, vacancies.time_s, vacancies.time_s))
+        highest = max(file.priority for file in facts.files(job, vacancies.time_s, vacancies.time_s))
         return job.user == request.job.user and highest < lowest
 
     # Another role's limit shields none of its tasks.
-    quotas = [quota for quota in facts.quotas(0, room.time_s) if quota.guarantees or is_within(quota.role, role)]
+    quotas = [quota for quota in facts.quotas(0, vacancies.time_s) if quota.guarantees or is_within(quota.role, role)]
     if len(quotas) != 1 or quotas[0].role != role or "/" in role + job.file.role:
         return False
-    return _is_within_guarantee(room, request, quotas[0].guarantees)
+    return _is_within_guarantee(vacancies, request, quotas[0].guarantees)
 
 
-def _is_within_guarantee(room: Vacancies, request: Request, guarantees: Amounts) -> bool:
+def _is_within_guarantee(vacancies: Vacancies, request: Request, guarantees: Amounts) -> bool:
     """By docs/operate/quotas.md, "Priorities and preemption"."""
-    cost = room.cost_of(request)
-    capacity = room.capacity()
+    cost = vacancies.cost_of(request)
+    capacity = vacancies.capacity()
     if not any(cost[name] for name in guarantees):
         return False
 
-    wanted = room.held_by(request.job.file.role) + cost
+    wanted = vacancies.held_by(request.job.file.role) + cost
     share = max((amount / capacity[name] for name, amount in guarantees.items() if capacity[name]), default=0)
     return all(amount <= guarantees.get(name, share * capacity[name]) for name, amount in wanted.items())
 
 
-def _debt_beside_elastic_work(room: Vacancies, request: Request, debt: Debt) -> Debt | None:
-    """Nothing waits for ever for room that services hold above their minimum."""
-    facts = room.facts
-    spare = list(_spare_copies(room, request))
-    is_running = any(facts.job_of(process) is request.job for process in room.processes)
-    if not spare or is_running or any(_ends_by_itself(facts, process) for process in room.processes):
+def _debt_beside_elastic_work(vacancies: Vacancies, request: Request, debt: Debt) -> Debt | None:
+    """Nothing waits for ever for capacity that services hold above their minimum."""
+    facts = vacancies.facts
+    spare = list(_spare_copies(vacancies, request))
+    is_running = any(facts.job_of(process) is request.job for process in vacancies.processes)
+    if not spare or is_running or any(_ends_by_itself(facts, process) for process in vacancies.processes):
         return None
-    if not room.without(spare).fits(request):
+    if not vacancies.without(spare).fits(request):
         return None
 
     patience_s = debt.patience_s + facts.record.preemption_min_age_s + facts.record.preemption_max_grace_s
-    if not room.without(copy for copy in spare if _goes_first(room, request.job, copy)).fits(request):
+    if not vacancies.without(copy for copy in spare if _goes_first(vacancies, request.job, copy)).fits(request):
         patience_s += facts.record.overdue_after_s  # by Exemption.HAS_MORE
-    return Debt(debt.promise, "services hold its room with copies above their minimum", patience_s)
+    return Debt(debt.promise, "services hold its capacity with copies above their minimum", patience_s)
 
 
-def _goes_first(room: Vacancies, job: JobTrace, copy: Process) -> bool:
+def _goes_first(vacancies: Vacancies, job: JobTrace, copy: Process) -> bool:
     """Whether fair share certainly puts the job before the service of this copy."""
-    facts = room.facts
+    facts = vacancies.facts
     service = facts.instance_of[copy].job
     if (job.user, job.file.role) == (service.user, service.file.role):
         return True
@@ -291,59 +291,59 @@ def _goes_first(room: Vacancies, job: JobTrace, copy: Process) -> bool:
         return False
 
     by_user = job.file.role == service.file.role
-    own = room.share_of(job, by_user=by_user)
-    return own + room.time_s / PAST_USE_S < room.share_of(service, by_user=by_user)
+    own = vacancies.share_of(job, by_user=by_user)
+    return own + vacancies.time_s / PAST_USE_S < vacancies.share_of(service, by_user=by_user)
 
 
-def _spare_copies(room: Vacancies, request: Request) -> Iterator[Process]:
-    facts = room.facts
-    guaranteed = [quota.role for quota in facts.quotas(room.time_s, room.time_s) if quota.guarantees]
-    priority = min(file.priority for file in facts.files(request.job, room.time_s, room.time_s))
+def _spare_copies(vacancies: Vacancies, request: Request) -> Iterator[Process]:
+    facts = vacancies.facts
+    guaranteed = [quota.role for quota in facts.quotas(vacancies.time_s, vacancies.time_s) if quota.guarantees]
+    priority = min(file.priority for file in facts.files(request.job, vacancies.time_s, vacancies.time_s))
     for job, file in facts.services:
         is_protected = any(is_within(file.role, role) for role in guaranteed)
         outranks = file.role == request.job.file.role and file.priority > priority
         if file.scale is not None and job is not request.job and not is_protected and not outranks:
-            copies = [process for process in facts.of_job[job] if process.works_at(room.time_s)]
-            copies = [copy for copy in copies if not facts.is_written_off(copy, room.time_s)]
+            copies = [process for process in facts.of_job[job] if process.works_at(vacancies.time_s)]
+            copies = [copy for copy in copies if not facts.is_written_off(copy, vacancies.time_s)]
             yield from _beyond_oldest(copies, file.firm)
 
 
 def _beyond_oldest(copies: list[Process], count: int) -> Iterator[Process]:
     """Yield the instances that are not among the `count` oldest, in whichever order the leader has heard of starts that
-    were close. On one host that order makes no difference, since each instance frees the same room there."""
+    were close. On one host that order makes no difference, since each instance frees the same capacity there."""
     for position, copy in enumerate(copies):
         older = (other.host == copy.host or other.start_s + TOGETHER_S < copy.start_s for other in copies[:position])
         if sum(older) >= count:
             yield copy
 
 
-def _fits_on_new_hosts(room: Vacancies, request: Request) -> bool:
-    facts = room.facts
+def _fits_on_new_hosts(vacancies: Vacancies, request: Request) -> bool:
+    facts = vacancies.facts
     record = facts.record
-    quotas = facts.quotas(0, room.time_s)
-    if request.host or room.quota_obstacle(request) or any(quota.guarantees for quota in quotas):
+    quotas = facts.quotas(0, vacancies.time_s)
+    if request.host or vacancies.quota_obstacle(request) or any(quota.guarantees for quota in quotas):
         return False
-    if facts.troubles("", room.time_s - RECOVERY_S - STEP_S, room.time_s, TroubleKind.PROVIDER):
+    if facts.troubles("", vacancies.time_s - RECOVERY_S - STEP_S, vacancies.time_s, TroubleKind.PROVIDER):
         return False
 
-    for order in in_force(record.pools, room.time_s, room.time_s):
+    for order in in_force(record.pools, vacancies.time_s, vacancies.time_s):
         pool = order.pool
-        if pool is None or order.done_s > room.time_s or facts.is_pool_shrinking(order.name, room.time_s):
+        if pool is None or order.done_s > vacancies.time_s or facts.is_pool_shrinking(order.name, vacancies.time_s):
             continue
         rentals = [rental for rental in record.rentals if rental.pool == pool.name]
-        if any(rental.is_lost or _is_starting(facts, rental, room.time_s) for rental in rentals):
+        if any(rental.is_lost or _is_starting(facts, rental, vacancies.time_s) for rental in rentals):
             continue
         amounts = Counter(pool.resources.scalars())
         if amounts["gpus"] and not request.shape.gpus:
             continue
 
         for job, file in facts.services:
-            if file.every_host and job.submitted_s <= room.time_s < job.ended_s:
+            if file.every_host and job.submitted_s <= vacancies.time_s < job.ended_s:
                 amounts.subtract(file.amounts)
-        left = pool.max_hosts - sum(rental.start_s <= room.time_s < rental.end_s for rental in rentals)
-        ends_s = room.time_s + pool.lifetime_ms / 1_000 if pool.lifetime_ms else NEVER
+        left = pool.max_hosts - sum(rental.start_s <= vacancies.time_s < rental.end_s for rental in rentals)
+        ends_s = vacancies.time_s + pool.lifetime_ms / 1_000 if pool.lifetime_ms else NEVER
         hosts = [_host_of_pool(order.template, f"new{number}", amounts, ends_s) for number in range(left)]
-        if hosts and room.with_hosts(hosts).has_space(request):
+        if hosts and vacancies.with_hosts(hosts).has_space(request):
             return True
     return False
 

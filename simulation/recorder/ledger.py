@@ -145,20 +145,20 @@ class Ledger:
         ]
         return self._checkpoint_sites + copies
 
-    def read_held_rooms(self, processes: list[Process]) -> list[Process]:
-        """Return `Record.held_rooms`, given what `read` has returned."""
+    def read_held_capacities(self, processes: list[Process]) -> list[Process]:
+        """Return `Record.held_capacities`, given what `read` has returned."""
         starts_s = {(process.job_id, process.task_id): process.start_s for process in processes}
-        rooms = []
-        for room in self._address_waits:
-            end_s = min(room.end_s, starts_s.get((room.job_id, room.task_id), NEVER))
-            rooms.append(replace(room, end_s=end_s))
+        capacities = []
+        for capacity in self._address_waits:
+            end_s = min(capacity.end_s, starts_s.get((capacity.job_id, capacity.task_id), NEVER))
+            capacities.append(replace(capacity, end_s=end_s))
 
         for agent in self._sim.agents:
             for pull in agent.survivors.images.waits:
                 wait = self._image_wait_of(pull)
                 span = Span(wait.start_s, wait.end_s)
-                rooms.append(_stand_in(wait.job_id, wait.task_id, agent, pull.launch.resources, span))
-        return rooms
+                capacities.append(_stand_in(wait.job_id, wait.task_id, agent, pull.launch.resources, span))
+        return capacities
 
     def _image_wait_of(self, wait: FakeWait) -> ImageWait:
         task_id = wait.launch.env.get(environment.TASK_ID, wait.launch.container_id)

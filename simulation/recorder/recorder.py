@@ -63,7 +63,7 @@ class Recorder:
             self.orders.read(),
             end_s=sim.now_s,
             processes=processes,
-            held_rooms=self.ledger.read_held_rooms(processes),
+            held_capacities=self.ledger.read_held_capacities(processes),
             checkpoint_sites=self.ledger.read_checkpoint_sites(),
             image_waits=self.ledger.read_image_waits(),
             hosts=[self._host_of(agent) for agent in sim.agents],

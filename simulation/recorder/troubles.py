@@ -169,8 +169,8 @@ class Troubles:
         is_frozen = host.paused_until_us > max(world.now_us, host.busy_until_us) + world.kernel.settings.sync_us * 10
         is_frozen |= host.slow_handler_us > SLOW_HANDLER_US or host.slow_sync_us > SLOW_DISK_US
         is_cut = world.network.has_cuts and any(world.network.is_cut(host.name, peer) for peer in peers)
-        waits_for_room = host.disk_full and not host.reserve and host.disk.written > host.disk.synced
-        is_disk_stuck = waits_for_room or host.disk.free_at_us > world.now_us + SLOW_DISK_US + host.slow_sync_us
+        waits_for_space = host.disk_full and not host.reserve and host.disk.written > host.disk.synced
+        is_disk_stuck = waits_for_space or host.disk.free_at_us > world.now_us + SLOW_DISK_US + host.slow_sync_us
         return host.up and not (is_frozen or is_cut or is_disk_stuck)
 
     def _set(self, kind: TroubleKind, host: str, is_there: bool, *, is_heard: bool = False) -> None:

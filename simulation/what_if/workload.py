@@ -153,16 +153,16 @@ class Workload:
     def _fit_to_hosts(self, job: LoggedJob) -> LoggedJob | None:
         if sum(group.count for group in self.hosts) == 1:
             job = _merge_ranks(job, job.ranks)  # the same schedule, for a fraction of the work
-        elif MAX_GANG_TASKS < job.ranks <= self._count_room(job.size):
+        elif MAX_GANG_TASKS < job.ranks <= self._count_fitting_tasks(job.size):
             self.count_oddity("merged_ranks", job.source)
             job = _merge_ranks(job, self._choose_merge_factor(job))
 
-        if job.ranks > self._count_room(job.size):
+        if job.ranks > self._count_fitting_tasks(job.size):
             self.count_oddity("too_wide", job.source)
             return None
         return job
 
-    def _count_room(self, task: Size) -> int:
+    def _count_fitting_tasks(self, task: Size) -> int:
         return sum(group.count * group.size.count_fitting(task) for group in self.hosts)
 
     def _choose_merge_factor(self, job: LoggedJob) -> int:

@@ -330,7 +330,7 @@ class FakeDisk:
         was = self._lacking
         self._lacking, missing = lacking(space := self._space(), LOW_BYTES, was)
         if self._lacking or was or asked:
-            text = f"the disk {'is full' if self._lacking else 'has room again'}: {space.free_bytes} bytes are free"
+            text = f"the disk {'is full' if self._lacking else 'has space again'}: {space.free_bytes} bytes are free"
             missing_bytes, missing_inodes = (0, missing) if self._lacking == "inodes" else (missing, 0)
             self._outlet.send(
                 self._listener,

@@ -56,7 +56,7 @@ from mesos_actor.protocol.messages.health import LAUNCHER
 from mesos_actor.protocol.messages.values import DirectoryEntry
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import BasePort, Outlet
-from mesos_actor.protocol.retention import Action, decide_what_goes, wanted_room
+from mesos_actor.protocol.retention import Action, decide_what_goes, wanted_space
 from mesos_actor.protocol.shared_reads import read_whole_files
 from mesos_actor.protocol.validation.network import published_error
 from mesos_actor.runtime.removal_text import removal_error
@@ -67,7 +67,7 @@ SPAWN_US = 1_000
 """From a launch to ContainerStarted, and from a signal to the end."""
 WRITEBACK_US = 30_000_000
 """After this time Linux has written a file by itself (vm.dirty_expire_centisecs)."""
-INPUT_ROOM_BYTES = 64 << 10  # maximum input that a command accepts from one WriteFile
+INPUT_SPACE_BYTES = 64 << 10  # maximum input that a command accepts from one WriteFile
 _FOREVER_US = 1 << 62
 _SIGKILL = 9
 _SIGSEGV = 11
@@ -559,7 +559,7 @@ class FakeContainerizer:
         if container is not None and not container.ended and container.run.copies_input:
             files = self._survivors.files[message.framework_id, message.container_id]
             if (begin := len(files["stdout"]) - message.offset_bytes) >= 0:
-                files["stdout"] += message.data[begin : begin + INPUT_ROOM_BYTES]
+                files["stdout"] += message.data[begin : begin + INPUT_SPACE_BYTES]
             taken = len(files["stdout"])
             if whole := message.end and taken == message.offset_bytes + len(message.data):
                 container.ends_us = min(container.ends_us, self._true_us() + SPAWN_US)
@@ -631,7 +631,7 @@ class FakeSandbox(BasePort):
         elif isinstance(message, CollectGarbage) and principal == LOCAL:
             self._outlet.send(sender, self._collect(message))
         elif isinstance(message, MakeRoom) and principal == LOCAL:
-            self._outlet.send(sender, self._make_room(message))
+            self._outlet.send(sender, self._make_space(message))
         elif isinstance(message, FindRemovals) and principal == LOCAL:
             removals = filter(None, map(self._survivors.removals.get, message.containers))
             self._outlet.send(sender, RemovalsFound(message.operation_id, tuple(removals)))
@@ -689,7 +689,7 @@ class FakeSandbox(BasePort):
         newest_us = self._true_us() - order.max_age_ms * 1_000
         return [name for name in self._ended(order.keep) if self._survivors.ended_us[name] < newest_us]
 
-    def _make_room(self, order: MakeRoom) -> RoomMade:
+    def _make_space(self, order: MakeRoom) -> RoomMade:
         survivors = self._survivors
         discarded = [name for _, name in order.discard if name in survivors.ended_us]
         self._remove(discarded, is_for_room=True)
@@ -700,7 +700,7 @@ class FakeSandbox(BasePort):
             return survivors.written_bytes.get(name, 0)
 
         free = self._space().free_inodes if order.counts_inodes else self._space().free_bytes
-        missing = wanted_room(order, free) - free
+        missing = wanted_space(order, free) - free
         decision = decide_what_goes(order, missing, has_caches=False, ended=self._ended(order.keep), size_of=size_of)
         if decision.action is Action.KILL_TASK:
             return RoomMade(tuple(discarded), to_kill=decision.containers[0])

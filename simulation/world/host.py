@@ -125,7 +125,7 @@ class Host(Machine):
         self.gone = False
         """Whether it has failed permanently. If so, `World.calm` does not restart it."""
         self.when_disk_changed: Callable[[], None] | None = None
-        """Called when its disk is full, or has room again."""
+        """Called when its disk is full, or has space again."""
         self.when_power_lost: Callable[[], None] | None = None
         """Called when its machine loses power."""
         self.when_copied: Callable[[], object] | None = None

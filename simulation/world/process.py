@@ -22,7 +22,7 @@ from mesos_actor.simulation.world.plan import FAILED
 from mesos_actor.simulation.world.trace import ABBREVIATIONS, abbreviated
 from mesos_actor.transport.codec import decode_message, encode_message
 
-ROOM_RETRY_US = 200_000
+SPACE_RETRY_US = 200_000
 """Retry interval for syncs while the disk is full."""
 LOCAL_HOP_US = 10
 """Latency of a message within a process. Nonzero, so that actors that flood each other still advance the clock."""
@@ -61,8 +61,8 @@ class Process(ActorSystem):
         #: a heap of (batch, number, cell, cause, to, message): sent by number once that batch is synced
         self._held: list[tuple[int, int, Cell, str, Address, Message]] = []
         self._held_numbers = itertools.count()
-        #: whether something is to be synced when the disk has room
-        self._waits_for_room = False
+        #: whether something is to be synced when the disk has space
+        self._waits_for_space = False
         #: local messages on their way
         self._in_flight = 0
         self.transport = host.kernel.network.attach(host.name, node, host.principal, self._deliver, self._link_lost)
@@ -248,9 +248,9 @@ class Process(ActorSystem):
         fate = self.host.next_sync()
         sync_us = self._kernel.settings.sync_us
         if self.host.disk_full and not self.host.reserve:
-            if not self._waits_for_room:
-                self._waits_for_room = True
-                self._after(ROOM_RETRY_US, self._try_again)
+            if not self._waits_for_space:
+                self._waits_for_space = True
+                self._after(SPACE_RETRY_US, self._try_again)
             return
         self.host.reserve -= self.host.disk_full
         if not fate:
@@ -282,9 +282,9 @@ class Process(ActorSystem):
     def _try_again(self) -> None:
         """Retry the syncs that failed on a full disk, if there is space now."""
         if self.host.disk_full:
-            self._after(ROOM_RETRY_US, self._try_again)
+            self._after(SPACE_RETRY_US, self._try_again)
             return
-        self._waits_for_room = False
+        self._waits_for_space = False
         disk = self.host.disk
         disk.free_at_us = max(self._schedule.now_us, disk.free_at_us) + self._kernel.settings.sync_us
         self._schedule.at(disk.free_at_us, self._synced, disk.written)

@@ -34,10 +34,10 @@ class Owner(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         for offer in offers:
-            room = self.worker.room_in(offer)
+            free = self.worker.room_in(offer)
             tasks = []
-            while self.waiting and (share := room.take(self.each)):
-                room -= share
+            while self.waiting and (share := free.take(self.each)):
+                free -= share
                 name = self.waiting.pop(0)
                 tasks.append(self.worker.task(name, share, name.encode(), time_limit=self.time_limit))
             self.accept(offer, tasks)

@@ -162,7 +162,7 @@ def test_an_update_without_any_executor_ends_the_old_one_when_idle() -> None:
     assert not sim.agents[0].running()
 
 
-def test_the_demand_also_brings_offers_without_room_for_a_second_executor() -> None:
+def test_the_demand_also_brings_offers_without_capacity_for_a_second_executor() -> None:
     sim = cluster(agents=1, resources="cpus:4;mem:100")
     owner = sim.add_framework(Owner(Sleeper, 1, 2, 3))
 

@@ -67,7 +67,7 @@ class Scene:
         for host in list(sim.world.hosts.values()):
             host.start() if not host.retired else None
         if not everybody_lives:
-            # The master itself may have reported a full disk; a real disk port follows that up when there is room.
+            # The master itself may have reported a full disk; a real disk port follows that up when there is space.
             self.put(sim.master, "disk", sim.master.address("registry"), DiskSpace(1 << 30, 0))
         sim.run(20)
         if not everybody_lives and sim.leader.cluster.access.enforced:  # a valid order with the cluster's key

@@ -369,7 +369,7 @@ def test_mount_points_in_its_tmp_do_not_keep_a_sandbox(files: Files, left: str) 
     assert outside.exists()
 
 
-def test_the_oldest_tombstones_make_room(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_oldest_tombstones_make_space(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tombstones, "BUCKETS", 1)
     monkeypatch.setattr(tombstones, "MAX_BUCKET_BYTES", 64)
     for name in "abcde":

@@ -52,7 +52,7 @@ def test_an_order_is_added_to_a_full_log_without_reading_it() -> None:
     assert kept == (*full[1:], *lines(len(full), 1))
 
 
-def test_the_principal_with_most_lines_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_principal_with_most_lines_makes_space(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "MAX_LINES", 10)
     registry = state()
     for principal, first, count in (("olga", 0, 2), ("eve", 10, 50), ("bob", 70, 3)):

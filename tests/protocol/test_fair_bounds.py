@@ -50,7 +50,7 @@ def test_a_flood_of_events_keeps_an_older_one_of_another_owner() -> None:
     assert newest_events(events, 3) == (events[0], *events[-2:])
 
 
-def test_a_flood_of_kills_leaves_room_for_others() -> None:
+def test_a_flood_of_kills_leaves_space_for_others() -> None:
     orders = KillOrders(Access(AccessTable((rule("@lab", members="eve mallory", roles="lab/a"),), enforced=True)))
 
     def put(principal: str, number: int) -> bool:

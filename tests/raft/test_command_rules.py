@@ -62,10 +62,10 @@ def test_what_is_kept_of_a_removed_job(kind: JobKind, outcome: str, first_bytes:
 
 def test_new_jobs_may_fill_three_quarters_of_a_principals_space() -> None:
     new = state()
-    room_bytes = (1 << 20) * 3 // 4 - size_of(done(apply(new, service("first"))))
+    free_bytes = (1 << 20) * 3 // 4 - size_of(done(apply(new, service("first"))))
 
-    assert denied(apply(new, replace(service("second"), size_bytes=room_bytes + 1)))[0] == "full"
-    done(apply(new, replace(service("second"), size_bytes=room_bytes)))
+    assert denied(apply(new, replace(service("second"), size_bytes=free_bytes + 1)))[0] == "full"
+    done(apply(new, replace(service("second"), size_bytes=free_bytes)))
 
 
 @pytest.mark.parametrize(

@@ -344,11 +344,11 @@ def test_a_disk_that_is_full_in_the_sync_keeps_nothing_of_it(
 ) -> None:
     asked: list[int] = []
 
-    def make_room() -> bool:
+    def make_space() -> bool:
         asked.append(1)
         return False
 
-    directory = DirectoryFiles(tmp_path / "registry", make_room)
+    directory = DirectoryFiles(tmp_path / "registry", make_space)
     directory.append("log-1", b"safe")
     directory.sync()
     directory.append("log-1", b"late")
@@ -371,15 +371,15 @@ def test_a_disk_that_is_full_in_the_sync_keeps_nothing_of_it(
     directory.close()
 
 
-def test_a_full_disk_is_given_room_from_the_reserve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_is_given_space_from_the_reserve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
-    def make_room() -> bool:
+    def make_space() -> bool:
         asked.append(1)
         monkeypatch.undo()
         return True
 
-    directory = DirectoryFiles(tmp_path / "registry", make_room)
+    directory = DirectoryFiles(tmp_path / "registry", make_space)
     _failing(monkeypatch, "write", errno.EDQUOT)
     directory.append("log-1", b"kept")
 
@@ -492,7 +492,7 @@ def test_removals_are_safe_once_the_directory_is() -> None:
     assert files.names() == ["b"]
 
 
-def test_a_full_memory_refuses_until_there_is_room() -> None:
+def test_a_full_memory_refuses_until_there_is_space() -> None:
     files = FaultyFiles()
     files.append("log-1", b"safe")
     files.full, files.reserve = True, 1
@@ -516,7 +516,7 @@ def test_a_memory_that_is_full_in_the_sync_keeps_nothing_of_it() -> None:
         files.sync()
     assert files.names() == ["log-1"]
     assert files.read("log-1") == b"safe"
-    files.sync()  # there is nothing that needs room
+    files.sync()  # there is nothing that needs space
 
 
 def test_replacing_on_a_full_disk_leaves_the_old_file() -> None:

@@ -215,7 +215,7 @@ def test_a_term_and_a_vote_are_never_taken_back() -> None:
 
 @pytest.mark.parametrize("at_sync", [False, True])
 @pytest.mark.parametrize("segment_bytes", [1, 1 << 20])
-def test_what_a_full_disk_had_no_room_for_is_written_when_it_has(segment_bytes: int, at_sync: bool) -> None:
+def test_what_a_full_disk_had_no_space_for_is_written_when_it_has(segment_bytes: int, at_sync: bool) -> None:
     files = FaultyFiles()
     files.full_at_sync = at_sync
     journal = Journal.create(files, ME, segment_bytes)

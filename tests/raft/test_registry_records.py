@@ -328,7 +328,7 @@ def test_only_so_many_removed_frameworks_are_remembered(monkeypatch: pytest.Monk
     assert outcome.removed == ("framework/c-0000",)
 
 
-def test_a_lasting_host_is_forgotten_neither_with_time_nor_for_room() -> None:
+def test_a_lasting_host_is_forgotten_neither_with_time_nor_for_space() -> None:
     s = state(max_agents=1)
     apply(s, AdmitAgent(INFO, "r0", 1))
     apply(s, MarkUnreachable(S0, 2))
@@ -510,7 +510,7 @@ def test_removed_frameworks_go_first_and_those_of_whoever_has_most() -> None:
     assert s.size_bytes > 19_800
 
 
-def test_a_known_agent_finds_room_when_nobody_else_does() -> None:
+def test_a_known_agent_finds_space_when_nobody_else_does() -> None:
     s = state()
     s.max_bytes = 4_000
     while isinstance(apply(s, AdmitAgent(INFO, f"r{len(s.agents)}", 1)), Applied):

@@ -37,7 +37,7 @@ def test_an_invitation_admits_as_many_keys_as_it_has_uses() -> None:
     assert denied(apply(new, RedeemInvitation(name, "c" * 40, "h", 2)))[0] == "invalid"
 
 
-def test_only_a_spent_invitation_makes_room_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_spent_invitation_makes_space_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_rules, "MAX_INVITATIONS", 2)
     new = state()
     apply(new, invitation("a", expires_us=10))

@@ -341,10 +341,10 @@ def test_a_restored_state_is_as_large_as_it_was() -> None:
 def test_entries_and_snapshots_are_read_as_the_first_release_stored_them() -> None:
     entry = PROPOSAL + msgspec.msgpack.encode({"operation_id": "c-P1", "term": 1, "command": FOUND, "version": 9})
     machine = RegistryStateMachine()
-    machine.restore(msgspec.msgpack.encode({"records": [], "clients": [["c", [[1, [[], [], "full", "no room"]]]]]}))
+    machine.restore(msgspec.msgpack.encode({"records": [], "clients": [["c", [[1, [[], [], "full", "no space"]]]]]}))
 
     assert decode_proposal(entry) == Proposal(OperationId("c-P1"), Term(1), FOUND, version=9)
-    assert machine.apply(1, entry) == module.Result(OperationId("c-P1"), NotApplied("full", "no room"))
+    assert machine.apply(1, entry) == module.Result(OperationId("c-P1"), NotApplied("full", "no space"))
 
 
 def test_the_last_ten_thousand_requests_are_remembered() -> None:

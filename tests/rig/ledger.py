@@ -130,7 +130,7 @@ def add_history(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[
     """Add the two things that no witness sees, as the cluster tells them.
 
     One is which kills were preemptions, a drain's or a move's; the judge still checks their causes. The other
-    is the room of tasks without a job file, such as Spark's. `host_names` gives the machine of each rented host.
+    is the capacity of tasks without a job file, such as Spark's. `host_names` gives the machine of each rented host.
     """
     judged = {job_id for job in record.jobs for job_id in job.ids}
     killed = [process for process in record.processes if process.ended_by is EndedBy.SCHEDULER]
@@ -187,7 +187,7 @@ def _attempt_of(process: Process) -> int:
 
 
 def add_pulls(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[str, str]) -> None:
-    """Add the times in which tasks had their room and waited for their image, since no witness runs before the pull."""
+    """Add the times in which tasks had their capacity and waited for their image, since no witness runs before the pull."""
     files = {job_id: job.file for job in record.jobs for job_id in job.ids}
     for row in rows:
         file = files.get(row.framework_id)
@@ -198,14 +198,14 @@ def add_pulls(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[st
             continue
 
         host = host_names.get(row.hostname, row.hostname)
-        record.held_rooms.append(_make_stand_in(row, host, group.amounts, Span(start_s, end_s)))
+        record.held_capacities.append(_make_stand_in(row, host, group.amounts, Span(start_s, end_s)))
         record.troubles.append(Trouble(TroubleKind.PULL, host, start_s, end_s))
 
     record.troubles.sort(key=lambda trouble: trouble.start_s)
 
 
 def _make_stand_in(row: HistoryRow, host: str, amounts: Amounts, span: Span) -> Process:
-    """Return a process that only takes room."""
+    """Return a process that only takes capacity."""
     return Process(
         job_id=row.framework_id,
         task_id=row.task_id,

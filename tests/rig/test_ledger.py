@@ -43,7 +43,7 @@ def test_the_judge_reads_the_witnesses_lines(lines: list[str], promises: list[st
     assert broken_promises(lines, one_batch()) == promises
 
 
-def test_a_task_must_not_wait_beside_free_room() -> None:
+def test_a_task_must_not_wait_beside_free_capacity() -> None:
     assert broken_promises(["150 c1 start a1 job t.0 0", "159 c1 end 0"], one_batch(160)) == ["work-starts"]
 
 

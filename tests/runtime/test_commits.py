@@ -61,7 +61,7 @@ class Bench(Wire):
         self.sent: dict[str, list[int]] = {"a": [], "b": []}
         self._really = Transaction.sync
         monkeypatch.setattr(Transaction, "sync", lambda transaction: self._sync(transaction))
-        monkeypatch.setattr(commits, "ROOM_RETRY_S", 0.001)
+        monkeypatch.setattr(commits, "SPACE_RETRY_S", 0.001)
         monkeypatch.setattr(commits, "QUICK_SYNC_S", 0)
         self.threads: list[threading.Thread] = []
         self.runtime = Runtime(

@@ -96,12 +96,12 @@ def test_a_started_process_reports_its_address_and_can_be_restarted(cluster: Clu
 
 @pytest.mark.parametrize("apart", [False, True])
 def test_a_process_that_exits_at_start_shows_its_output(cluster: ClusterProcesses, apart: bool) -> None:
-    process = started(cluster, "echo out; echo no room >&2; exit 3", apart=apart)
+    process = started(cluster, "echo out; echo no space >&2; exit 3", apart=apart)
 
-    with pytest.raises(Unavailable, match=r"(?s)one has ended; its last words:\n.*no room"):
+    with pytest.raises(Unavailable, match=r"(?s)one has ended; its last words:\n.*no space"):
         process.wait_ready()
 
-    assert process.output.read_text() == ("out\n" if apart else "out\nno room\n")
+    assert process.output.read_text() == ("out\n" if apart else "out\nno space\n")
     assert process.stop() == 3
 
 

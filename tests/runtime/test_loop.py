@@ -168,8 +168,8 @@ def test_a_broken_disk_stops_the_process_and_nothing_unsafe_is_shown() -> None:
     assert log.events("process_failing")[0]["kind"] == "StorageError"
 
 
-def test_while_the_disk_is_full_only_what_makes_room_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commits, "ROOM_RETRY_S", 0.001)
+def test_while_the_disk_is_full_only_what_makes_space_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(commits, "SPACE_RETRY_S", 0.001)
 
     class Keeper(Forwarder):
         def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
@@ -407,7 +407,7 @@ def test_what_comes_past_the_bound_is_dropped_and_counted() -> None:
     run(scenario())
 
 
-def test_the_inbox_filled_from_outside_leaves_room_for_the_process_itself() -> None:
+def test_the_inbox_filled_from_outside_leaves_space_for_the_process_itself() -> None:
     class Busy(Collector):
         def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
             super().on_message(ctx, sender, message)

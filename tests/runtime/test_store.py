@@ -211,7 +211,7 @@ def limit_pages(store: SqliteStore, more: int) -> None:
     store._database.execute(f"PRAGMA max_page_count = {pages + more}")
 
 
-def test_what_a_full_disk_refused_is_kept_when_there_is_room(tmp_path: Path) -> None:
+def test_what_a_full_disk_refused_is_kept_when_there_is_space(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path / "state.db")
     store.apply([("a", "k", user("1"))])
     store.commit()
@@ -268,15 +268,15 @@ def test_what_a_read_only_disk_refused_is_kept_when_it_may_be_written(
     again.close()
 
 
-def test_a_full_disk_is_given_room_from_the_reserve(tmp_path: Path) -> None:
+def test_a_full_disk_is_given_space_from_the_reserve(tmp_path: Path) -> None:
     given = []
 
-    def make_room() -> bool:
+    def make_space() -> bool:
         given.append(1)
         limit_pages(store, 100)
         return True
 
-    store = SqliteStore(tmp_path / "state.db", make_room)
+    store = SqliteStore(tmp_path / "state.db", make_space)
     limit_pages(store, 0)
     store.apply([("a", "big", UserRecord(bytes(100_000)))])
     store.commit()
@@ -287,7 +287,7 @@ def test_a_full_disk_is_given_room_from_the_reserve(tmp_path: Path) -> None:
 
 
 def test_a_disk_that_the_reserve_does_not_help_is_only_full(tmp_path: Path) -> None:
-    store = SqliteStore(tmp_path / "state.db", make_room=lambda: True)
+    store = SqliteStore(tmp_path / "state.db", make_space=lambda: True)
     limit_pages(store, 0)
     store.apply([("a", "big", UserRecord(bytes(100_000)))])
 

@@ -374,12 +374,12 @@ def syncs_do_nothing(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_replica_ends_when_its_disk_is_full(patch: pytest.MonkeyPatch) -> None:
-    """(As it was.) A write that finds no room ends the master, as one does that the disk refuses for good."""
+    """(As it was.) A write that finds no space ends the master, as one does that the disk refuses for good."""
 
     def end(self: RegistryPort, error: DiskFull) -> None:
         raise error
 
-    patch.setattr(RegistryPort, "_wait_for_room", end)
+    patch.setattr(RegistryPort, "_wait_for_space", end)
 
 
 def checksums_are_not_compared(patch: pytest.MonkeyPatch) -> None:

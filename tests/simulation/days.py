@@ -124,7 +124,7 @@ def a_batch_fails() -> None:
 
 
 def two_share() -> None:
-    """Two frameworks, and room for both."""
+    """Two frameworks, and capacity for both."""
     sim = cluster(agents=1)
     sim.add_framework(lambda: Jobs(3, 1))
     sim.add_framework(lambda: Jobs(3, 1))

@@ -9,7 +9,7 @@ from mesos_actor.testing import Plan, Run, cluster
 
 
 class LaneWorld(SimSubmitter):
-    """Each agent has room for one call."""
+    """Each agent has capacity for one call."""
 
     def __init__(
         self, seed: int = 0, agents: int = 2, retries: int = 0, plan: Plan | None = None, near: bool = False

@@ -151,9 +151,9 @@ def test_calls_wait_for_an_unreachable_agent_for_a_limited_time(on_lane: bool, f
 
 
 @pytest.mark.parametrize("on_lane", [True, False])
-@pytest.mark.parametrize(("retries", "has_room"), [(1, True), (1, False), (0, True)])
-def test_a_call_leaves_a_dead_host_if_it_may_be_repeated_and_has_room(
-    on_lane: bool, retries: int, has_room: bool
+@pytest.mark.parametrize(("retries", "has_capacity"), [(1, True), (1, False), (0, True)])
+def test_a_call_leaves_a_dead_host_if_it_may_be_repeated_and_has_free_capacity(
+    on_lane: bool, retries: int, has_capacity: bool
 ) -> None:
     world = warm(agents=1, retries=retries) if on_lane else LaneWorld(agents=1, retries=retries)
     world.framework.max_workers = 1
@@ -162,11 +162,11 @@ def test_a_call_leaves_a_dead_host_if_it_may_be_repeated_and_has_room(
     sim.run(3)
     sim.agents[0].crash(machine=True)
     sim.until(lambda: bool(world.framework.unreachable_tasks), 700)
-    if has_room:
+    if has_capacity:
         sim.add_agent()
     sim.run(10)
 
-    has_moved = bool(retries) and has_room
+    has_moved = bool(retries) and has_capacity
     assert world.starts[number] == 1 + has_moved
     assert bool(world.framework.unreachable_tasks) != has_moved
     assert world.lost() == []

@@ -66,7 +66,7 @@ def uses_a_type_as_an_empty_function(node: ast.AST) -> bool:
 
 EXAMPLES: dict[Rule, str] = {
     multiplies_by_a_condition: "hosts += [host] * (host not in hosts)",
-    assigns_unrelated_values: "room, team = 1, access.team",
+    assigns_unrelated_values: "count, team = 1, access.team",
     nests_conditional_expressions: "a if x else b if y else c",
     names_a_variable_one: "[one.name for one in hosts]",
     uses_a_type_as_an_empty_function: "keys: ClusterKeys = tuple",

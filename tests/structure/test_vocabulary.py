@@ -11,7 +11,7 @@ HOMES = {
     "Group": "features/user_actors/api.py",
     "Job": "features/job_client/shell/interface.py",
     "Lease": "protocol/messages/containers.py",
-    "Room": "actors/master_parts/scheduling/room.py",
+    "FreeCapacity": "actors/master_parts/scheduling/free_capacity.py",
     "Shape": "features/jobs/specs/task_shape.py",
 }
 LEASE = re.compile(r'(?<![A-Za-z"])(lease|LEASE)|Lease')

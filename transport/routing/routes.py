@@ -40,7 +40,7 @@ CHUNK_BYTES = 128 << 10
 """The most that waits in a process for each direction of a relayed connection."""
 RETRY_S = 0.5
 MAX_TEMP_BYTES = 80
-"""A longer temporary directory leaves no room in the 104 bytes of a Unix socket's path."""
+"""A longer temporary directory leaves no space in the 104 bytes of a Unix socket's path."""
 _TCP_OPTIONS = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 10, "TCP_USER_TIMEOUT": 60_000}
 """End a relayed connection whose other end has been dead for a minute. Not every system has them."""
 

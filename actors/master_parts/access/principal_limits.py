@@ -41,7 +41,7 @@ class PrincipalLimits:
         self._cluster = cluster
         self._outstanding = outstanding
 
-    def task_room(self, principal: Principal) -> int:
+    def tasks_left(self, principal: Principal) -> int:
         """Return how many more tasks the principal may launch."""
         cluster = self._cluster
         most = self._cluster.settings.max_tasks_per_principal
@@ -64,9 +64,9 @@ class PrincipalLimits:
             return f"max_task_bytes_per_principal ({size_bytes}); end some tasks, or use smaller labels and executors"
         return f"max_tasks_per_principal ({settings.max_tasks_per_principal})"
 
-    def offer_room(self, principal: Principal) -> int:
+    def offers_left(self, principal: Principal) -> int:
         """How many more offers the principal may get: none while it may launch no task."""
-        if not self.task_room(principal):
+        if not self.tasks_left(principal):
             return 0
         if not (most := self._cluster.settings.max_offers_per_principal) or principal in TRUSTED:
             return NO_LIMIT
@@ -78,7 +78,7 @@ class PrincipalLimits:
 
     def divide(self, allocations: list[Allocation]) -> tuple[list[Allocation], list[Allocation]]:
         """Return (the allocations that may become offers, the others). A gang gets all of its offers or none."""
-        rooms: dict[str, int] = {}
+        offers_left_by_team: dict[str, int] = {}
         gangs: dict[str, bool] = {}
         kept = list[Allocation]()
         withheld = list[Allocation]()
@@ -91,16 +91,16 @@ class PrincipalLimits:
                     withheld.append(allocation)
                     continue
                 team = self._cluster.access.team_of(principal)
-                room = rooms[team] if team in rooms else self.offer_room(principal)
-                allowed = gangs.setdefault(allocation.framework_id, room > 0) if framework.wants_gang else room > 0
-                rooms[team] = room - allowed
+                offers_left = offers_left_by_team[team] if team in offers_left_by_team else self.offers_left(principal)
+                allowed = gangs.setdefault(allocation.framework_id, offers_left > 0) if framework.wants_gang else offers_left > 0
+                offers_left_by_team[team] = offers_left - allowed
             (kept if allowed else withheld).append(allocation)
         return kept, withheld
 
     def text(self, principal: Principal) -> str:
         """The sentence that says which limit the principal has reached."""
         who = self._cluster.access.holder_text(principal)
-        if not self.task_room(principal):
+        if not self.tasks_left(principal):
             return f"{who} has reached {self.task_limit_text(principal)}"
         return f"{who} has reached max_offers_per_principal ({self._cluster.settings.max_offers_per_principal})"
 
@@ -129,7 +129,7 @@ def _extra_items(info: FrameworkInfo) -> int:
     return max(0, levels + len(info.labels) + len(info.capabilities or ()) - FREE_ITEMS)
 
 
-def reserve_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: Sequence[Demand]) -> str | None:
+def reserve_demand_space(cluster: ClusterState, framework: FrameworkEntry, demands: Sequence[Demand]) -> str | None:
     """Count `demands` instead of the framework's earlier ones. If they do not fit, counts none and returns why."""
     framework.extra_demand_bytes = 0
     owner = framework.info.principal

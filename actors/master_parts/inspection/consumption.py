@@ -84,7 +84,7 @@ def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Ca
 
 
 def limit_in_the_way(view: View, info: FrameworkInfo, wanted: Iterable[Resources]) -> str:
-    """Describe a limit of a job's roles, or of the roles above them, that leaves no room for one of the tasks in
+    """Describe a limit of a job's roles, or of the roles above them, that leaves no capacity for one of the tasks in
     `wanted`. Empty if there is none."""
     quotas = view.cluster.quotas
     limited = dict.fromkeys(Role(name) for role in info.roles for name in lineage(role) if name in quotas)
@@ -97,7 +97,7 @@ def limit_in_the_way(view: View, info: FrameworkInfo, wanted: Iterable[Resources
                 return f"role '{role}' consumes {name}:{used} of its limit of {amount_text(name, limit)}"
 
     for role, name, meter in (limit for own in info.roles for limit in user_limits_of(view, own, info.principal)):
-        if any(name == needed and milli > meter.room() for needed, milli in needs):
+        if any(name == needed and milli > meter.free_capacity() for needed, milli in needs):
             return user_limit_text(role, name, meter)
     return ""
 

@@ -35,7 +35,7 @@ class Unmet(NamedTuple):
     owner: str = ""
 
 
-class QuotaRoom:
+class FreeQuota:
     """What the roles may still get within their limits. Guarantees do not count, since new hosts would serve them."""
 
     def __init__(self, view: View) -> None:
@@ -56,13 +56,13 @@ class QuotaRoom:
             self._left[role] = {name: milli - in_use[role][name] - offered[role][name] for name, milli in limit.items()}
 
     def _charge_gatherings(self) -> None:
-        """The room that gathers in a quota would be kept on a new host too."""
+        """The capacity that gathers in a quota would be kept on a new host too."""
         state = self._view.scheduling.state
         for gathering in state.gatherings.on.values():
             if gathering.quota_rival is None:
                 continue
             guest = gathering.guest.job
-            for left in self._rooms_of(guest.role, guest.user.principal):
+            for left in self._quotas_left(guest.role, guest.user.principal):
                 for name in left.keys() & state.kinds.index.keys():
                     left[name] -= gathering.size[state.kinds.index[name]]
 
@@ -91,13 +91,13 @@ class QuotaRoom:
                     left[name] -= meter.consumed
         return self._left_for_user[role, owner]
 
-    def _rooms_of(self, role: Role, owner: str) -> Iterator[dict[str, int]]:
+    def _quotas_left(self, role: Role, owner: str) -> Iterator[dict[str, int]]:
         roles = lineage(role)
         of_owner = (self._left_for(outer, owner) for outer in roles)
         return filter(None, (*map(self._left.get, roles), *of_owner))
 
     def _limits_on(self, demand: Demand, owner: str) -> Iterator[tuple[dict[str, int], str, int]]:
-        for left in self._rooms_of(demand.role, owner):
+        for left in self._quotas_left(demand.role, owner):
             yield from ((left, name, milli) for name, milli in demand.shape.scalars().items() if milli and name in left)
 
 
@@ -117,16 +117,16 @@ def waiting_work(view: View) -> Iterator[Unmet]:
 
 def unmet_demand(view: View) -> Iterator[Unmet]:
     """Yield the waiting work, as far as quotas would let it start."""
-    room = QuotaRoom(view)
+    free_quota = FreeQuota(view)
     for work in waiting_work(view):
         allowed = []
         for demand in work.demands:
-            allowed.append(replace(demand, count=room.count_allowed(demand, work.owner)))
-            room.charge(demand, work.owner, allowed[-1].count)
+            allowed.append(replace(demand, count=free_quota.count_allowed(demand, work.owner)))
+            free_quota.charge(demand, work.owner, allowed[-1].count)
 
         if work.is_gang and tuple(allowed) != work.demands:
             for demand in allowed:
-                room.charge(demand, work.owner, -demand.count)
+                free_quota.charge(demand, work.owner, -demand.count)
         elif allowed[0].count:
             yield work._replace(demands=tuple(allowed))
 

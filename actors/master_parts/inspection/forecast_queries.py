@@ -25,7 +25,7 @@ PAUSE_US = 5_000
 MAX_HOLD_US = 2_500_000
 """A client waits twice as long. After this, a query gets the positions and reasons that are known by then."""
 MAX_WAITING = 200
-"""Further queries are answered at once. A client gets half of the room that the others leave."""
+"""Further queries are answered at once. A client gets half of the space that the others leave."""
 
 Answer = Callable[[Context, str, Query], QueryResult | str]
 """Returns the present answer to a query as this principal may see it, or why there is none."""

@@ -19,7 +19,7 @@ from mesos_actor.protocol.ids import Address, FrameworkId, Node, node_of
 from mesos_actor.protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, QueryResult, Refused
 
 MAX_HELD = 10_000
-"""Further queries are answered at once. A client gets half of the room that the others leave."""
+"""Further queries are answered at once. A client gets half of the space that the others leave."""
 
 
 class _Held(NamedTuple):

@@ -44,11 +44,11 @@ MAX_BARS = 64
 _TEXTS: dict[WaitReason, str] = {
     "resources": "the job waits for running tasks to end",
     "priority": "jobs ahead in the queue go first",
-    "quota": "a quota leaves no room for the job",
+    "quota": "a quota leaves no capacity for the job",
     "maintenance": "the job would run into a host's maintenance",
-    "outlasts": "the hosts that have room end before the job's time limit",
+    "outlasts": "the hosts that have free capacity end before the job's time limit",
     "unavailable": "hosts that the job needs take no tasks now",
-    "occupied": "services hold the room that the job needs",
+    "occupied": "services hold the capacity that the job needs",
     "declined": "the job turns down the hosts that could hold it",
     "unfit": "the hosts could not hold the job even if they were empty",
 }

@@ -198,7 +198,7 @@ class History(TermPart):
 
     @handles(RecalledTasks, sender=Sender.KNOWN_AGENT)
     def on_recalled_tasks(self, ctx: Context, agent: AgentEntry, message: RecalledTasks) -> None:
-        """Store the tasks and request the next page: any page may have tasks of a framework with room for them."""
+        """Store the tasks and request the next page: any page may have tasks of a framework with space for them."""
         offset_us = shift_us(message.time_us, ctx.now_us)
         if message.unasked:
             if message.number == agent.reports + 1:

@@ -1,4 +1,4 @@
-"""Finds drivers that hold the room for which their own jobs wait. A driver is a job that has started or owns others."""
+"""Finds drivers that hold the capacity for which their own jobs wait. A driver is a job that has started or owns others."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def of_drivers(view: View) -> Iterator[Problem]:
     yield Problem(
         kind="drivers-deadlocked",
         severity="critical",
-        title="Drivers hold the room that their own jobs wait for",
+        title="Drivers hold the capacity that their own jobs wait for",
         text=f"{names}: the jobs of these {tasks} cannot start until a driver ends.",
         remedy="Cancel a driver. Then run fewer drivers at once, or give each driver its workers as a "
         "[[service]] of its job file.",
@@ -85,29 +85,29 @@ def _demands_of(job: FrameworkEntry) -> tuple[Demand, ...]:
 
 
 def _fits_beside(view: View, job: FrameworkEntry, lasting: Collection[str]) -> bool:
-    """Whether the hosts and the limits would have room for one of the job's demands, if only `lasting` jobs ran."""
+    """Whether the hosts and the limits would have capacity for one of the job's demands, if only `lasting` jobs ran."""
     of_owner = {entry.framework_id for entry in view.cluster.frameworks_of[job.info.principal]}.intersection(lasting)
     for demand in _demands_of(job):
         needed = demand.count if demand.gang else 1
         request = Request.of(demand)
         peers = Peers(request)
-        room = 0
+        fitting_count = 0
         held: list[tuple[str, Resources]] = []
         held_by_owner: list[tuple[str, Resources]] = []
         for agent in view.cluster.agents.values():
             own = [(role, used) for (framework_id, role), used in agent.used.items() if framework_id in lasting]
             held += own
             held_by_owner += [(role, used) for (holder, role), used in agent.used.items() if holder in of_owner]
-            if agent.ready and room < needed:
+            if agent.ready and fitting_count < needed:
                 spec = HostSpec.of(agent.agent_id, agent.info)
                 free = agent.total.without(total(used for _, used in own)).for_role(demand.role)
                 tenants = {framework_id for framework_id, _ in agent.used if framework_id in lasting}
                 slots = ALL_SLOTS - sum(not view.cluster.frameworks[tenant].is_on_every_host for tenant in tenants)
-                count = fit(request, spec, request.room_in(spec, free, slots), peers).count
+                count = fit(request, spec, request.free_capacity_in(spec, free, slots), peers).count
                 peers.add(spec, count)
-                room += count
+                fitting_count += count
 
-        if room >= needed and _is_within_limits(view, demand, needed, held, held_by_owner):
+        if fitting_count >= needed and _is_within_limits(view, demand, needed, held, held_by_owner):
             return True
     return False
 

@@ -136,12 +136,12 @@ def _needs_only_patience(view: View, framework: FrameworkEntry) -> bool:
 
 
 def _held(view: View, agent: AgentEntry, role: Role) -> dict[tuple[FrameworkId, str], Resources]:
-    """The taken resources that `role` could use, by framework and by `tasks`, `offers` or `kept room`."""
+    """The taken resources that `role` could use, by framework and by `tasks`, `offers` or `kept capacity`."""
     offers = view.offers.on_agent(agent.agent_id)
     parts = [(holder, "tasks", used) for (holder, _), used in agent.used.items() if holder in view.cluster.frameworks]
     parts += [(outstanding.framework_id, "offers", outstanding.offer.resources) for outstanding in offers]
-    kept_rooms = view.scheduling.state.kept.on(agent.agent_id)
-    parts += [(job.framework_id, "kept room", keeping.held) for job, keeping in kept_rooms.items()]
+    kept_capacity = view.scheduling.state.kept.on(agent.agent_id)
+    parts += [(job.framework_id, "kept capacity", keeping.held) for job, keeping in kept_capacity.items()]
     held: dict[tuple[FrameworkId, str], Resources] = {}
     for holder, how, resources in parts:
         held[holder, how] = held.get((holder, how), Resources()) + resources.for_role(role)
@@ -375,7 +375,7 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
 
     state = view.scheduling.state
     keeping = (state.kept.of(entry).items() for entry in state.frameworks[framework.framework_id].jobs.values())
-    hosts = [view.cluster.agents[agent_id].info.hostname for rooms in keeping for agent_id, room in rooms if room.held]
+    hosts = [view.cluster.agents[agent_id].info.hostname for capacities in keeping for agent_id, keeping_here in capacities if keeping_here.held]
     if hosts:
         findings["kept_on"] = hosts[:MAX_RECENT]
 
@@ -399,11 +399,11 @@ def _describe_declines(view: View, framework: FrameworkEntry, guest: Guest) -> I
         gathering = state.gatherings.on[host]
         size = _text({name: gathering.size[index] / MILLI for name, index in state.kinds.index.items()})
         basis = "a guess" if gathering.is_guess else "the size of its tasks"
-        yield f"Room is gathering for it on {view.cluster.agents[host.agent_id].info.hostname}, up to {size} ({basis})."
+        yield f"Capacity is gathering for it on {view.cluster.agents[host.agent_id].info.hostname}, up to {size} ({basis})."
 
     pause_s = (state.gatherings.guess_again_us(guest) - view.now_us) / 1e6
     if not guest.hosts and not guest.is_trusted() and pause_s > 0:
-        yield f"Room has lately gathered in vain, so the next try may be {pause_s:.0f} s away."
+        yield f"Capacity has lately gathered in vain, so the next try may be {pause_s:.0f} s away."
     if framework.info.capabilities is None:
         yield "If it needs larger offers or certain hosts, call request_demand(); if it needs none, call suppress()."
     else:
@@ -418,8 +418,8 @@ def _hosts_to_explain(view: View, match: Mapping[str, str]) -> list[AgentId] | N
     """In a large cluster, some hosts with free resources and some of each kind stand for all. None: all hosts."""
     if len(view.cluster.agents) <= MAX_EXPLAINED_HOSTS or "all_hosts" in match:
         return None
-    with_room = (host.agent_id for host in islice(view.scheduling.state.open, MAX_EXPLAINED_HOSTS // 2))
-    chosen = dict.fromkeys(with_room)
+    with_capacity = (host.agent_id for host in islice(view.scheduling.state.open, MAX_EXPLAINED_HOSTS // 2))
+    chosen = dict.fromkeys(with_capacity)
     chosen |= dict.fromkeys(view.cluster.host_kinds.sample(MAX_EXPLAINED_HOSTS - len(chosen)))
     return list(chosen)
 
@@ -492,7 +492,7 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
     if offers:
         return f"It has {counted(offers, 'offer')} to answer"
     limits = PrincipalLimits(view.cluster, view.offers)
-    if not limits.offer_room(framework.info.principal):
+    if not limits.offers_left(framework.info.principal):
         return limits.text(framework.info.principal)
     if not view.backoff.is_eligible(framework.framework_id, framework.info.principal):
         return (

@@ -349,7 +349,7 @@ def _slow_drains(view: View) -> Iterator[Problem]:
             severity="warning",
             title=_subject(names, "is still draining", "are still draining"),
             text=f"{_listed(names)}The deadline has passed with {counted(tasks, 'task')} left.",
-            remedy="Make room for the replacements, or repeat the drain with --force.",
+            remedy="Free up capacity for the replacements, or repeat the drain with --force.",
             command=command("why", names[0]),
             since_us=min(agent.deadline_us for agent in slow),
             count=len(slow),

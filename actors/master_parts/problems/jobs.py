@@ -99,7 +99,7 @@ def _of_broken_minimum(service: FrameworkEntry) -> Problem:
         kind="service-preempted",
         severity="critical",
         title=f"{service.info.name} was preempted below its minimum",
-        text="No other work could make room for the guarantee of another role.",
+        text="No other work could free up capacity for the guarantee of another role.",
         remedy="Add a host, or give the service's role a guarantee too.",
         command=command("quota", "list"),
         since_us=service.minimum_broken_us,
@@ -247,7 +247,7 @@ def _of_fault(
     name = framework.info.name
     framework_id = framework.framework_id
     required = progress.wanted - progress.excused
-    if progress.scaling is not None:  # the copies above its minimum take only what room there is
+    if progress.scaling is not None:  # the copies above its minimum take only what capacity there is
         required = min(required, max(1, progress.scaling.min_copies))
 
     severity: Severity = "critical" if progress.ready < required else "warning"
@@ -263,7 +263,7 @@ def _of_fault(
     match fault.kind:
         case "unplaced":
             who = f"The update of {name}" if progress.outdated else name
-            title = ready if severity == "critical" else f"{who} waits for room"
+            title = ready if severity == "critical" else f"{who} waits for capacity"
             text, remedy = _explain_unplaced(view, framework, progress, copies)
             line = why
         case "failing" if refusal := _refusal(framework, fault.task_id):
@@ -309,10 +309,10 @@ def _of_fault(
         case "stranded":
             title = f"{name} has {copies} on a draining host with nowhere to go"
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
-            remedy = "Make room on another host, or uncordon the draining host. For a volume: mesos-actor volume move"
+            remedy = "Free up capacity on another host, or uncordon the draining host. For a volume: mesos-actor volume move"
             if fault.text:
                 text = sentence(f"The drain waits: {fault.text}")
-                remedy = "Bring the other copies back, make room on another host, or repeat the drain with --force."
+                remedy = "Bring the other copies back, free up capacity on another host, or repeat the drain with --force."
             line = why
         case _:
             return _of_warning(problem, name, progress, fault, why)
@@ -324,7 +324,7 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
     match fault.kind:
         case "starved":
             title = f"{name} has no running task"
-            text = f"Waiting will make no room for its {counted(fault.count, 'task')} of {_needs(progress)}."
+            text = f"Waiting will free no capacity for its {counted(fault.count, 'task')} of {_needs(progress)}."
             if fault.text:
                 text += f" The job starts only together with the minimum of its services: {quoted(fault.text)}."
             remedy = "See why no host fits. Then ask for less, or add hosts."
@@ -362,7 +362,7 @@ def _explain_unplaced(view: View, framework: FrameworkEntry, progress: Progress,
     cause = cause or next(reversed(framework.declines.values()), "")
     if cause:
         return (
-            f"{text} A host with room was passed over: {quoted(cause)}.",
+            f"{text} A host with free capacity was passed over: {quoted(cause)}.",
             "Remove the cause in the job's file, or on the hosts.",
         )
 

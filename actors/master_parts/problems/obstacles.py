@@ -107,7 +107,7 @@ class ObstacleFinder:
         peers = Peers(request)
         too_small: list[Resources] = []
         closed: list[AnyAgent] = []
-        room = 0
+        fitting_count = 0
         for host in hosts:
             is_known = host.agent_id in self._cluster.agents
             self._work_left -= WORK_PER_HOST * (1 if is_known else 1 + len(request.conditions))
@@ -118,7 +118,7 @@ class ObstacleFinder:
             spec = HostSpec.of(host.agent_id, host.info)
             resources = (host.total if isinstance(host, AgentEntry) else host.info.resources).for_role(needs.role)
             result = fit(
-                request.without_conditions() if is_known else request, spec, request.room_in(spec, resources), peers
+                request.without_conditions() if is_known else request, spec, request.free_capacity_in(spec, resources), peers
             )
             if result.reason is Misfit.CONSTRAINT and result.constraint is not None:
                 unmet[result.constraint] = None
@@ -127,16 +127,16 @@ class ObstacleFinder:
             elif result and not (isinstance(host, AgentEntry) and host.connected and host.ready):
                 closed.append(host)
             elif result:
-                room += result.count
+                fitting_count += result.count
                 peers.add(spec, result.count)
-                if room >= needs.together:
+                if fitting_count >= needs.together:
                     return limit_obstacle(self._cluster.quotas, needs)
 
-        if room:
+        if fitting_count:
             # Under CLUSTER or GROUP_BY, the count depends on the order of the hosts, and so proves nothing.
             if any(relation.operator in (Operator.CLUSTER, Operator.GROUP_BY) for relation in request.relations):
                 return None
-            text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {room} at once"
+            text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {fitting_count} at once"
             return Obstacle(text, "ask for fewer or smaller tasks, or add hosts", command("hosts"))
         if closed:
             return self._of_closed(closed, of_volume)

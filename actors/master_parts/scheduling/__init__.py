@@ -1,14 +1,14 @@
 """The scheduler core: decides which waiting job gets which host, when, and what must make way for it.
 
-It rests on one question, which one function answers: **how many tasks of this request fit in this room?** (`fit`)
+It rests on one question, which one function answers: **how many tasks of this request fit in this free capacity?** (`fit`)
 
 - A `Request` is all that one task needs: scalars, ports, constraints, relations such as `rack:UNIQUE`, and time.
-- A `Room` is what is free on one host, and a `Load` is what a task takes of it.
+- A `FreeCapacity` is what is free on one host, and a `Load` is what a task takes of it.
 - `fit` returns a count, or the reason why that count is 0.
 
-Everything else only chooses the room to ask about:
+Everything else only chooses the capacity to ask about:
 
-| who asks                        | about which room                                     | where                 |
+| who asks                        | about which free capacity                            | where                 |
 |---------------------------------|------------------------------------------------------|-----------------------|
 | offers                          | what is free now                                     | offers/               |
 | planned starts, for backfill    | what will be free when the running tasks have ended  | planning.py           |
@@ -47,7 +47,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.role_tree import MILLIONTH
 from mesos_actor.actors.master_parts.scheduling.queue.usage import UsageKey
 from mesos_actor.actors.master_parts.scheduling.quota_rules import user_limit_text
 from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, HostSpec, Peers, Request, Window, slots_of
-from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Load, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.timeline import Booking, end_of
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
@@ -86,7 +86,7 @@ __all__ = [
     "QueueStatus",
     "Refusal",
     "Request",
-    "Room",
+    "FreeCapacity",
     "SchedulerCore",
     "SchedulingState",
     "UsageKey",

@@ -83,7 +83,7 @@ class SchedulerCore:
             self.state.update_jobs(state)
 
     def remove_framework(self, framework: FrameworkId) -> None:
-        """Remove a framework with its filters and kept rooms. Its resources may be recovered before or afterwards."""
+        """Remove a framework with its filters and kept capacity. Its resources may be recovered before or afterwards."""
         state = self.state.frameworks.get(framework)
         if state is not None and state.is_known:
             state.is_known = state.is_active = False
@@ -152,15 +152,15 @@ class SchedulerCore:
         workers.has_driver = has_driver
         self.state.update_job(workers)
 
-    def keep_rooms(self, framework: FrameworkId, rooms: Sequence[KeptRoom]) -> None:
-        """Keep exactly these rooms for a service, in its role (kept_rooms.py)."""
-        for job in filter(self.state.may_keep_rooms, self._jobs_in(framework, ())[:1]):
-            self.state.kept.replace(job, rooms)
+    def keep_capacity(self, framework: FrameworkId, capacities: Sequence[KeptRoom]) -> None:
+        """Keep exactly this capacity for a service, in its role (kept_capacity.py)."""
+        for job in filter(self.state.may_keep_capacity, self._jobs_in(framework, ())[:1]):
+            self.state.kept.replace(job, capacities)
 
-    def keep_further_room(self, framework: FrameworkId, room: KeptRoom) -> None:
-        """Keep one more room for a service, until the next call of `keep_rooms`."""
-        for job in filter(self.state.may_keep_rooms, self._jobs_in(framework, ())[:1]):
-            self.state.kept.add(job, room)
+    def keep_further_capacity(self, framework: FrameworkId, capacity: KeptRoom) -> None:
+        """Keep further capacity for a service, until the next call of `keep_capacity`."""
+        for job in filter(self.state.may_keep_capacity, self._jobs_in(framework, ())[:1]):
+            self.state.kept.add(job, capacity)
 
     # -- agents
 
@@ -371,13 +371,13 @@ class SchedulerCore:
     # -- preemption
 
     def claim(self, plan: PreemptionPlan, now_us: int) -> dict[Host, Claim]:
-        """Keep the plan's room for its job from now on, as its victims end. Returns the claims."""
+        """Keep the plan's capacity for its job from now on, as its victims end. Returns the claims."""
         state = self.state
         job = plan.job
         claims = {}
         for host, load, victims in plan.hosts:
             is_exact = plan.cause in (Cause.FAIR_SHARE, Cause.RESCUE)
-            if host.active:  # a cordoned host can have victims, whose end makes room in a quota
+            if host.active:  # a cordoned host can have victims, whose end frees capacity in a quota
                 claims[host] = state.claims[host] = Claim(job, load, is_exact)
             state.filters.drop_job_on(job, host.agent_id)
             for victim in victims:
@@ -445,7 +445,7 @@ class SchedulerCore:
         offers = []
         if state.replacing and (state.all_dirty or any(state.kept.on(host.agent_id) for host in state.dirty)):
             count_elastic_work(state)
-            offers = run.offer_kept_rooms(state)
+            offers = run.offer_kept_capacity(state)
 
         if state.all_dirty:
             candidates = list(state.open)
@@ -458,7 +458,7 @@ class SchedulerCore:
         if candidates:
             count_elastic_work(state)
             offers += run.run(state, candidates, rng, budget)
-        while offers and state.all_dirty and state.book is not None:  # the offers made room for others
+        while offers and state.all_dirty and state.book is not None:  # the offers freed capacity for others
             state.all_dirty = False
             offers += run.run(state, list(state.open), rng, budget)
         if offers:
@@ -514,7 +514,7 @@ class SchedulerCore:
         return (explainer.refusal(host) for host, explainer in pairs)
 
     def find_passed_over(self, framework: FrameworkId, now_us: int) -> str:
-        """Return the port or relation that keeps the framework from a host with room; empty if none is known."""
+        """Return the port or relation that keeps the framework from a host with free capacity; empty if none is known."""
         texts = (Explainer(self.state, job, now_us).find_passed_over() for job in self._jobs_in(framework, ()))
         return next(filter(None, texts), "")
 

@@ -1,4 +1,4 @@
-"""Finds the reason why a job waits, by asking `fit` about ever smaller rooms.
+"""Finds the reason why a job waits, by asking `fit` about ever less free capacity.
 
 | the job does not fit                       | its reason                |
 |--------------------------------------------|---------------------------|
@@ -28,7 +28,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDeman
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter
 from mesos_actor.actors.master_parts.scheduling.request import Need, Peers
-from mesos_actor.actors.master_parts.scheduling.room import Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Search, Snapshot
 from mesos_actor.actors.master_parts.scheduling.timeline import Booking, Packing, Timeline
 from mesos_actor.actors.master_parts.scheduling.vectors import contains
@@ -64,7 +64,7 @@ def _limits_of(search: Search) -> list[Meter]:
 
 
 def is_at_limit(search: Search) -> bool:
-    """Whether a limit of the job's role leaves no room for the search's tasks now."""
+    """Whether a limit of the job's role leaves no capacity for the search's tasks now."""
     size = search.size()
     return any(meter.consumed + size[meter.resource_index] > meter.limit for meter in _limits_of(search))
 
@@ -78,7 +78,7 @@ class Diagnoser:
         self._timeline = timeline
         self._hosts = hosts
         self._by_hosts: dict[QueueEntry, list[Diagnosis]] = {}
-        self._beside_services: dict[Host, Room] = {}
+        self._beside_services: dict[Host, FreeCapacity] = {}
         """For the hosts without reservations, which are the same for every job."""
 
     # -- without a look at any task
@@ -113,9 +113,9 @@ class Diagnoser:
     def _fits_when_empty(self, search: Search) -> bool:
         return self._fits(search, {host: host.capacity(search.job) for host in search.all_hosts()})
 
-    def _fits(self, search: Search, rooms: Mapping[Host, Room], peers: Mapping[Need, Peers] | None = None) -> bool:
-        self._snapshot.work += len(rooms)
-        return bool(Packing(rooms, peers).place(search))
+    def _fits(self, search: Search, free_by_host: Mapping[Host, FreeCapacity], peers: Mapping[Need, Peers] | None = None) -> bool:
+        self._snapshot.work += len(free_by_host)
+        return bool(Packing(free_by_host, peers).place(search))
 
     # -- with the running tasks
 
@@ -134,31 +134,31 @@ class Diagnoser:
 
     def _diagnose_lasting(self, search: Search, pending: PendingDemand) -> Diagnosis:
         search = search.only_on(lambda host: self._snapshot.view(host).is_active)
-        rooms = {host: self._room_beside_services(search.job, host) for host in search.all_hosts()}
+        free_by_host = {host: self._capacity_beside_services(search.job, host) for host in search.all_hosts()}
         peers = self._lasting_peers(search)
-        if not self._fits(search, rooms, peers):
-            return Diagnosis(reason="occupied", detail=_describe_occupation(search, rooms, peers))
+        if not self._fits(search, free_by_host, peers):
+            return Diagnosis(reason="occupied", detail=_describe_occupation(search, free_by_host, peers))
 
         # Only a job's scheduler knows all that the job needs.
         if pending.declined_until_us:
             search = search.only_on(lambda host: pending.declined_until_us.get(host.agent_id, 0) <= self._now_us)
-            if not self._fits(search, rooms, peers):
+            if not self._fits(search, free_by_host, peers):
                 return Diagnosis(reason="declined")
         return Diagnosis(search)
 
-    def _room_beside_services(self, job: QueueEntry, host: Host) -> Room:
+    def _capacity_beside_services(self, job: QueueEntry, host: Host) -> FreeCapacity:
         if host in self._beside_services:
             return self._beside_services[host]
 
-        room = host.capacity(job)
+        capacity = host.capacity(job)
         occupants = self._snapshot.view(host).occupants
         self._snapshot.work += len(occupants) // 4
         for occupant in occupants:
             if occupant.runs_until_stopped and not occupant.is_preempted:
-                room -= self._snapshot.usable_load(job, host, occupant)
+                capacity -= self._snapshot.usable_load(job, host, occupant)
         if host.is_plain and not host.given_ports:
-            self._beside_services[host] = room
-        return room
+            self._beside_services[host] = capacity
+        return capacity
 
     def _lasting_peers(self, search: Search) -> dict[Need, Peers]:
         peers = {need: Peers(need.request) for need in search.needs}
@@ -181,17 +181,17 @@ class Diagnoser:
         reason: WaitReason = "priority" if is_contested else "resources"
 
         instant = replace(search, duration_us=1)
-        rooms = {host: self._timeline.room(instant, host, self._now_us) for host in hosts}
+        free_by_host = {host: self._timeline.free_capacity(instant, host, self._now_us) for host in hosts}
         peers = self._timeline.peers_at(search, self._now_us)
-        if not self._fits(search, rooms, peers):
+        if not self._fits(search, free_by_host, peers):
             return Diagnosis(search, reason)
-        if not contains(self._snapshot.state.room(search.job), size):
+        if not contains(self._snapshot.state.free_capacity(search.job), size):
             return Diagnosis(search, "quota")
 
         windows = {host: self._snapshot.view(host).windows for host in hosts}
-        if not Packing(rooms, peers, windows, self._now_us).place(search):
+        if not Packing(free_by_host, peers, windows, self._now_us).place(search):
             request = search.needs[0].request
-            reasons = {fit(request, host.spec, rooms[host], None, windows[host], self._now_us).reason for host in hosts}
+            reasons = {fit(request, host.spec, free_by_host[host], None, windows[host], self._now_us).reason for host in hosts}
             reason = "maintenance" if Misfit.MAINTENANCE in reasons else "outlasts"
         return Diagnosis(search, reason, backfill_limit_us=self._longest_gap_us(search, bookings))
 
@@ -215,10 +215,10 @@ def _first_hopeful(diagnoses: Sequence[Diagnosis]) -> Diagnosis:
     return next(hopeful, diagnoses[0] if diagnoses else Diagnosis())
 
 
-def _describe_occupation(search: Search, rooms: Mapping[Host, Room], peers: Mapping[Need, Peers]) -> str:
-    """Name the port or the relation that keeps the job from its hosts; empty if the job simply lacks room."""
+def _describe_occupation(search: Search, free_by_host: Mapping[Host, FreeCapacity], peers: Mapping[Need, Peers]) -> str:
+    """Name the port or the relation that keeps the job from its hosts; empty if the job simply lacks capacity."""
     need = search.needs[0]
-    results = [fit(need.request, host.spec, rooms[host], peers[need]) for host in search.hosts[need]]
+    results = [fit(need.request, host.spec, free_by_host[host], peers[need]) for host in search.hosts[need]]
     if results and all(result.reason is Misfit.RELATION for result in results):
         return f"the job's constraint {results[0].constraint} allows no further task on any host"
 

@@ -4,13 +4,13 @@
    holds now. The two are compared where their paths in the role tree part. Each such step lowers the larger of two
    shares, so no step can be undone by another. (Kueue: LessThanInitialShare) A service also yields so to its own user.
 2. Past use does not count for that, since it would turn the comparison around with time alone. But it does count in the
-   order of offers. So elastic work passes its turn to those who could take the room back.
+   order of offers. So elastic work passes its turn to those who could take the capacity back.
 3. Elastic work yields to the replacement of a service's copy, whatever the shares.
 4. Rule 1 never helps a task or gang that is larger than its user's share, and a service never ends. So such a job is
-   **rescued**: a service yields room for one task or gang if the user runs no batch, and fair share puts the user
-   first. Any elastic work does so for an overdue job. If the rescued job is elastic itself, that room is its
+   **rescued**: a service yields capacity for one task or gang if the user runs no batch, and fair share puts the user
+   first. Any elastic work does so for an overdue job. If the rescued job is elastic itself, that capacity is its
    **foothold**, which other elastic work cannot take back.
-5. Elastic work may use idle guarantees. What it holds counts as free for them, so it takes no room in the quotas from
+5. Elastic work may use idle guarantees. What it holds counts as free for them, so it takes no capacity in the quotas from
    others.
 
 preemption/elastic_victims.py chooses the tasks that yield.
@@ -72,7 +72,7 @@ def is_rescue_due(state: SchedulingState, job: QueueEntry, now_us: int) -> bool:
     """Whether the job has waited so long that rule 4 holds whatever the shares.
 
     The wait is that after which a job is overdue. But a rescue kills tasks, so a user's queue gets only one in each
-    such period. Otherwise a long queue would take all elastic room for good.
+    such period. Otherwise a long queue would take all elastic capacity for good.
     """
     since_us = job.waits_since_us
     if job.preferences.is_queued:

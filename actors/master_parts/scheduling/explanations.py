@@ -16,13 +16,13 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDeman
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.quota_rules import quota_text
 from mesos_actor.actors.master_parts.scheduling.request import Request
-from mesos_actor.actors.master_parts.scheduling.room import Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState, Withheld
 from mesos_actor.actors.master_parts.scheduling.vectors import contains
 from mesos_actor.protocol.ids import id_number
 
 MAX_EXPLAINED = 10
-"""Of the demands for which a host has room, those that are examined further."""
+"""Of the demands for which a host has free capacity, those that are examined further."""
 MAX_NAMED = 3
 MAX_SEARCHED = 200
 """The hosts with free resources among which `find_passed_over` looks."""
@@ -91,7 +91,7 @@ class Explainer:
             return ""
 
         for host in islice(self._state.open, MAX_SEARCHED):
-            for result, request in self._fit_missing(job.pending, host, self._room_in(host, host.offerable(job))):
+            for result, request in self._fit_missing(job.pending, host, self._free_capacity_in(host, host.offerable(job))):
                 if result.port or result.reason in (Misfit.RELATION, Misfit.TOO_FEW_PORTS):
                     return _cause_of(result, request, host, self._job).text
         return ""
@@ -153,22 +153,22 @@ class Explainer:
             self._cause_in_fit(host, bundle) or self._cause_in_offer(host, bundle) or self._cause_in_queue(host, bundle)
         )
 
-    def _room_in(self, host: Host, bundle: Bundle) -> Room:
-        return self._state.room_in(self._job, host, bundle)
+    def _free_capacity_in(self, host: Host, bundle: Bundle) -> FreeCapacity:
+        return self._state.free_capacity_in(self._job, host, bundle)
 
-    def _fit_missing(self, pending: PendingDemand, host: Host, room: Room) -> Iterator[tuple[Fit, Request]]:
-        """Try the first missing tasks whose scalars are in `room`."""
+    def _fit_missing(self, pending: PendingDemand, host: Host, capacity: FreeCapacity) -> Iterator[tuple[Fit, Request]]:
+        """Try the first missing tasks whose scalars are in `capacity`."""
         windows = self._state.facts.windows(host.agent_id)
         triples = zip(pending.requests, pending.missing_counts, self._peers, strict=True)
         large_enough = (
-            (request, peers) for request, count, peers in triples if count and contains(room.free, request.shape)
+            (request, peers) for request, count, peers in triples if count and contains(capacity.free, request.shape)
         )
         for request, peers in islice(large_enough, MAX_EXPLAINED):
-            yield fit(request, host.spec, room, peers, windows, self._now_us), request
+            yield fit(request, host.spec, capacity, peers, windows, self._now_us), request
 
     def _cause_in_fit(self, host: Host, bundle: Bundle) -> _Cause | None:
         pending = self._job.pending
-        results = [] if pending is None else list(self._fit_missing(pending, host, self._room_in(host, bundle)))
+        results = [] if pending is None else list(self._fit_missing(pending, host, self._free_capacity_in(host, bundle)))
         if not results or any(result for result, _ in results):
             return None
         result, request = results[0]
@@ -203,17 +203,17 @@ class Explainer:
         is_declined = job.has_declined(host.agent_id, spare[0])
         if spare is not bundle and (is_declined or not self._state.is_useful_part(job, spare, bundle)):
             if host not in self._state.gatherings.on:
-                return _Cause("gathering", "room is gathering in the job's quota for a framework below its share")
+                return _Cause("gathering", "capacity is gathering in the job's quota for a framework below its share")
             left_us = self._state.gatherings.on[host].until_us - self._now_us
-            text = f"room is gathering there for a framework below its share, for at most {left_us / 1e6:.0f} s more"
+            text = f"capacity is gathering there for a framework below its share, for at most {left_us / 1e6:.0f} s more"
             return _Cause("gathering", text)
         if self._is_kept_for_plan(host, bundle):
             return _Cause("planned", "what is free is kept for a job ahead in the queue; a shorter time limit may help")
         if job.pending is not None and job.pending.is_gang:
             return _Cause("gang", "a part of the gang fits here; nothing starts until the whole gang fits somewhere")
         if self._is_outranked:
-            return _Cause("priority", "the host has room; higher priorities in the job's role go first")
-        return _Cause("share", "the host has room; jobs ahead in the queue go first")
+            return _Cause("priority", "the host has free capacity; higher priorities in the job's role go first")
+        return _Cause("share", "the host has free capacity; jobs ahead in the queue go first")
 
     def _is_kept_for_plan(self, host: Host, bundle: Bundle) -> bool:
         state = self._state
@@ -225,9 +225,9 @@ class Explainer:
             spare = beside(state, plan, job, host, bundle, state.kinds.zero)
             if not state.is_useful_part(job, spare.bundle, bundle):
                 return True
-            if spare.room is not None and job.pending is not None:
-                room = self._room_in(host, spare.bundle) & spare.room
-                if not any(result for result, _ in self._fit_missing(job.pending, host, room)):
+            if spare.capacity is not None and job.pending is not None:
+                capacity = self._free_capacity_in(host, spare.bundle) & spare.capacity
+                if not any(result for result, _ in self._fit_missing(job.pending, host, capacity)):
                     return True
         return False
 

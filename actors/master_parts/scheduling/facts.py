@@ -10,7 +10,7 @@ import msgspec
 
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.request import HostSpec, Window
-from mesos_actor.actors.master_parts.scheduling.room import Load
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.protocol.ids import Address, AgentId
 from mesos_actor.protocol.messages.values import AgentInfo, Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -18,12 +18,12 @@ from mesos_actor.protocol.resources.ranges import Ranges
 
 
 class Occupant(msgspec.Struct, eq=False):
-    """Something that holds room on a host."""
+    """Something that holds capacity on a host."""
 
     job: QueueEntry
     kind: Literal["task", "executor", "offer", "kept", "claim"]
-    """A task includes its sidecars. `kept` is the room of a service's copy that is down (kept_rooms.py).
-    `claim` is the room for which a job has preempted; only a timeline has those, and no quota counts them."""
+    """A task includes its sidecars. `kept` is the capacity of a service's copy that is down (kept_capacity.py).
+    `claim` is the capacity for which a job has preempted; only a timeline has those, and no quota counts them."""
     resources: Resources
     load: Load
     since_us: int = 0
@@ -34,7 +34,7 @@ class Occupant(msgspec.Struct, eq=False):
     is_ending: bool = False
     """Whether somebody has asked for it to be killed."""
     is_preempted: bool = False
-    """Whether the cluster is taking its room away, or it is a stopping copy of a scaling service. It ends soon."""
+    """Whether the cluster is taking its capacity away, or it is a stopping copy of a scaling service. It ends soon."""
     is_victim: bool = False
     """Whether a preemption has asked for it to be killed."""
     number: int = 0
@@ -47,7 +47,7 @@ class Cost(enum.IntEnum):
     """What the end of a victim costs its owner. A preemption takes a dearer one only if the cheaper are not enough."""
 
     BATCH = enum.auto()
-    """Anything but the room of a service's copy."""
+    """Anything but the capacity of a service's copy."""
     SPARE_COPY = enum.auto()
     NEEDED_COPY = enum.auto()
     """Without this copy, its service is below its minimum."""

@@ -1,7 +1,7 @@
 """How many tasks of a request fit on a host, or why none does. No other function of the leader decides that.
 
 Offers, planned and expected starts, preemption, `why`, problems, time limits and pools all call `fit`. They differ only
-in the room that they pass: what is free now, what will be free at some time, what would be free without some victims,
+in the capacity that they pass: what is free now, what will be free at some time, what would be free without some victims,
 or all of an empty host. A job's own scheduler has the last word; a property test holds the two together.
 """
 
@@ -17,7 +17,7 @@ import msgspec
 
 from mesos_actor.actors.constraints import Constraint, Operator
 from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, NOWHERE, HostSpec, Peers, Request, Window
-from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
 from mesos_actor.protocol.resources import ranges
 
 H = TypeVar("H")
@@ -62,7 +62,7 @@ _TOO_SMALL = Fit(0, Misfit.TOO_SMALL)
 def fit(
     request: Request,
     host: HostSpec,
-    room: Room,
+    capacity: FreeCapacity,
     peers: Peers | None = None,
     windows: Sequence[Window] = (),
     start_us: int = 0,
@@ -72,7 +72,7 @@ def fit(
     Args:
         request: What one task needs.
         host: What the host is.
-        room: What is free there for the request's role.
+        capacity: What is free there for the request's role.
         peers: Where the request's other tasks run. None: relations are not counted, and need only their attributes.
         windows: When the host runs no tasks.
         start_us: When the tasks would start, on the clock of `windows`.
@@ -91,19 +91,19 @@ def fit(
             if count <= 0:
                 return Fit(0, Misfit.RELATION, relation)
 
-    for needed, free in zip(request.shape, room.free, strict=True):
+    for needed, free in zip(request.shape, capacity.free, strict=True):
         if needed:
             if needed > free:
                 return _TOO_SMALL
             count = min(count, free // needed)
 
     if request.slots:
-        if request.slots > room.slots:
+        if request.slots > capacity.slots:
             return Fit(0, Misfit.HOST_NOT_EMPTY if request.is_exclusive else Misfit.HOST_IS_EXCLUSIVE)
-        count = min(count, room.slots // request.slots)
+        count = min(count, capacity.slots // request.slots)
 
     if request.fixed_ports or request.picked_ports:
-        by_ports = _fit_ports(request, host, room)
+        by_ports = _fit_ports(request, host, capacity)
         if not by_ports:
             return by_ports
         count = min(count, by_ports.count)
@@ -138,14 +138,14 @@ def _count_allowed(relation: Constraint, host: HostSpec, counts: Counter[str]) -
     return min(elsewhere, default=ALL_SLOTS) + 1 - here
 
 
-def _fit_ports(request: Request, host: HostSpec, room: Room) -> Fit:
+def _fit_ports(request: Request, host: HostSpec, capacity: FreeCapacity) -> Fit:
     count = ALL_SLOTS
-    port_count = room.port_count
+    port_count = capacity.port_count
     if request.fixed_ports:
         unlisted = ranges.subtract(request.fixed_ports, host.ports)
         if unlisted and not request.may_use_unlisted_ports:
             return Fit(0, Misfit.PORT_CLOSED, port=unlisted[0][0])
-        taken = ranges.intersect(request.fixed_ports, room.taken_ports)
+        taken = ranges.intersect(request.fixed_ports, capacity.taken_ports)
         if taken:
             return Fit(0, Misfit.PORT_TAKEN, port=taken[0][0])
 

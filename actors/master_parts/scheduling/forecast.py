@@ -315,7 +315,7 @@ class Forecaster:
             yield from self._continue_arrays(job)
             status.start = self._book_next(job, search)
             status.awaits_unlimited = status.start is None and self._meets_unlimited(search)
-        elif not plan.hosts:  # the plan keeps only room in a quota
+        elif not plan.hosts:  # the plan keeps only capacity in a quota
             self._book_next(job, search)
         yield
 

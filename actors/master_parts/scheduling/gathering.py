@@ -1,8 +1,8 @@
-"""Gathers room for the **guests**: the frameworks that declare no demand.
+"""Gathers capacity for the **guests**: the frameworks that declare no demand.
 
 On a full cluster, resources come free in pieces. A guest with larger tasks declines each piece, and somebody with small
-tasks takes it. So when a task has ended, and a richer job is about to take the room, the host is kept for the guest
-instead. The guest is offered the room each time that it grows, until it launches something or has declined it all.
+tasks takes it. So when a task has ended, and a richer job is about to take the capacity, the host is kept for the guest
+instead. The guest is offered the capacity each time that it grows, until it launches something or has declined it all.
 
 A guest is **trusted** while the size of its tasks is known and gathering for that size works. For any other guest, a
 gathering is a **guess**: it collects all that richer jobs hold on the host. The guest may want nothing at all, so
@@ -44,7 +44,7 @@ MAX_CLUSTER_US = 20 * 60 * 1_000_000
 CHANCES_PER_HOST = 2
 """Each end of a task is a chance to begin. After this many for each host, most hosts have given one."""
 CHANCES_PER_EXECUTOR = 8
-"""A further executor takes room from tasks, so a guest first gets this many chances to fill the hosts that it has."""
+"""A further executor takes capacity from tasks, so a guest first gets this many chances to fill the hosts that it has."""
 MAX_TRIED_SIZES = 8
 MAX_EXAMINED = 16
 """The guests that are considered for one offer. The next offer goes on with the others."""
@@ -53,7 +53,7 @@ MAX_EXAMINED = 16
 class _Prospect(NamedTuple):
     """What a guest would have of a host if the richer jobs' tasks there ended, and by when those should have ended."""
 
-    room: Vector
+    capacity: Vector
     by_us: int
 
 
@@ -98,7 +98,7 @@ class Gatherer:
                 self._give_up(host)
             elif contains(
                 vector,
-                map(min, gathering.size, self._prospect(job, host, gathering.rivals, gathering.quota_rival).room),
+                map(min, gathering.size, self._prospect(job, host, gathering.rivals, gathering.quota_rival).capacity),
             ):
                 # Somebody with a better right has taken a part, which says nothing about the guest.
                 self._book.end(host, self._state.now_us)
@@ -127,12 +127,12 @@ class Gatherer:
 
         free_before = map(sub, host.free_vector, vector)
         was_busy = any(2 * free <= total for free, total in zip(free_before, host.total_vector, strict=True) if total)
-        was_at_limit = not contains(self._state.room(job), map(add, vector, vector))
+        was_at_limit = not contains(self._state.free_capacity(job), map(add, vector, vector))
         if was_busy or was_at_limit:
             self._book.freed_us[host] = self._state.now_us
 
     def _kept_host_for(self, job: QueueEntry, host: Host) -> Host | None:
-        """The gathering for which the job's tasks on `host` count. Room in a quota can be used on any host."""
+        """The gathering for which the job's tasks on `host` count. Capacity in a quota can be used on any host."""
         hosts = self._book.guests[job].hosts if job in self._book.guests else {}
         if host in hosts:
             return host
@@ -163,7 +163,7 @@ class Gatherer:
         return within_spare(host, bundle, tuple(map(sub, free, gathering.size)), gathering.guest.job, self._state.kinds)
 
     def _spare_quota(self, job: QueueEntry) -> list[int]:
-        """How much of each kind the job may get without the room that gathers in its quotas."""
+        """How much of each kind the job may get without the capacity that gathers in its quotas."""
         left: dict[Meter, int] = {}
         for gathering in self._book.on.values():
             guest = gathering.guest.job
@@ -179,7 +179,7 @@ class Gatherer:
     def _available(self, guest: QueueEntry, host: Host, quota_rival: QueueEntry | None) -> Vector:
         """What has gathered so far."""
         _, free = host.offerable(guest)
-        return free if quota_rival is None else tuple(map(min, free, self._state.room(guest)))
+        return free if quota_rival is None else tuple(map(min, free, self._state.free_capacity(guest)))
 
     def _is_offered_to_guest(self, host: Host) -> bool:
         used = self._state.facts.used
@@ -188,7 +188,7 @@ class Gatherer:
         )
 
     def is_kept_from(self, job: QueueEntry, host: Host) -> bool:
-        """Whether room gathers on the host for a guest that goes before the job."""
+        """Whether capacity gathers on the host for a guest that goes before the job."""
         gathering = self._book.on.get(host)
         if gathering is None or host in self._state.claims:
             return False
@@ -234,12 +234,12 @@ class Gatherer:
             return False  # this spares most looks at the host's tasks
 
         prospect = self._prospect(guest.job, host, set(), quota_rival)
-        if contains(free, prospect.room) or not all(prospect.room[:2]):
+        if contains(free, prospect.capacity) or not all(prospect.capacity[:2]):
             return False
 
-        sizes = [size for size in sizes if contains(prospect.room, size)]
+        sizes = [size for size in sizes if contains(prospect.capacity, size)]
         is_guess = not (is_trusted and sizes)
-        size = prospect.room if is_guess else max(sizes, key=state.tree.share_of)
+        size = prospect.capacity if is_guess else max(sizes, key=state.tree.share_of)
         if is_guess and not self._may_guess(guest, host, size):
             return False
 
@@ -296,20 +296,20 @@ class Gatherer:
             if end_us <= state.now_us:
                 staying.append((occupant.job, occupant.resources))
 
-        room = host.capacity(guest).free
+        capacity = host.capacity(guest).free
         for _, resources in staying:
-            room = tuple(map(sub, room, state.kinds.vector(host.usable_part(guest, resources))))
+            capacity = tuple(map(sub, capacity, state.kinds.vector(host.usable_part(guest, resources))))
         if guest.account is not None:
-            room = tuple(map(min, room, self._quota_room(guest, host, staying, quota_rival)))
-        return _Prospect(tuple(max(0, amount) for amount in room), by_us)
+            capacity = tuple(map(min, capacity, self._quota_capacity(guest, host, staying, quota_rival)))
+        return _Prospect(tuple(max(0, amount) for amount in capacity), by_us)
 
-    def _quota_room(
+    def _quota_capacity(
         self, guest: QueueEntry, host: Host, staying: Sequence[tuple[QueueEntry, Resources]], rival: QueueEntry | None
     ) -> Vector:
         """What the quotas would allow the guest if only `staying` were on the host, the `rival` held nothing elsewhere,
         and all other gatherings were used.
 
-        Today's room would not do: the cluster's total counts as a limit, so a full cluster leaves none.
+        Today's free capacity would not do: the cluster's total counts as a limit, so a full cluster leaves none.
         """
         kinds = self._state.kinds
         trial = TrialQuotas(kinds.zero)
@@ -327,7 +327,7 @@ class Gatherer:
                     account.charge(gathering.size)
 
         reserved = map(sub, host.capacity(guest).free, kinds.vector(host.total.unreserved()))  # consumed already
-        return tuple(map(min, map(add, trial.room(guest), reserved), trial.user_room(guest)))
+        return tuple(map(min, map(add, trial.free_capacity(guest), reserved), trial.user_capacity(guest)))
 
     def _latest_end_us(self, occupant: Occupant) -> int:
         if occupant.kind != "task" or occupant.runs_until_stopped:
@@ -337,7 +337,7 @@ class Gatherer:
     # -- the end
 
     def expire(self, now_us: int) -> None:
-        """End the gatherings whose time is up. Complete room is kept only until the guest could have answered."""
+        """End the gatherings whose time is up. Complete capacity is kept only until the guest could have answered."""
         self._book.freed_us = {
             host: time_us for host, time_us in self._book.freed_us.items() if now_us - time_us < ANSWER_US
         }
@@ -354,7 +354,7 @@ class Gatherer:
         gathering = self._book.on[host]
         self._book.end(host, self._state.now_us)
 
-        # The guests that have shown no size are offered the same room, so one guess stands for them all.
+        # The guests that have shown no size are offered the same capacity, so one guess stands for them all.
         unknown = [guest for guest in self._book.guests.values() if not guest.sizes()] if gathering.is_guess else []
         for guest in dict.fromkeys((gathering.guest, *unknown)):
             guest.credit = guest.credit * 3 // 4

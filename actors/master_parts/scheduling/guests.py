@@ -18,7 +18,7 @@ FIRST_CREDIT = 3
 MAX_CREDIT = 128
 CREDIT_PER_HOST = 4
 """A gathering that is used adds one to the guest's credit, and one in vain costs a quarter of the credit. Without
-credit, a guest is not trusted. With more, room gathers on several hosts at once."""
+credit, a guest is not trusted. With more, capacity gathers on several hosts at once."""
 
 
 class Guest(msgspec.Struct, eq=False):
@@ -37,9 +37,9 @@ class Guest(msgspec.Struct, eq=False):
     has_executors: bool = False
     credit: int = FIRST_CREDIT
     hosts: dict[Host, None] = {}
-    """Where room gathers for it now."""
+    """Where capacity gathers for it now."""
     unused_hosts: set[Host] = set()
-    """The hosts that it has excluded, or where room has gathered in vain."""
+    """The hosts that it has excluded, or where capacity has gathered in vain."""
     passed_chances: int = 0
     paused_until_us: int = 0
     """The end of the pause after a guess in its role's quota."""
@@ -49,19 +49,19 @@ class Guest(msgspec.Struct, eq=False):
         return list(filter(any, (*self.stated_sizes, self.launched_size)))
 
     def is_trusted(self) -> bool:
-        """Whether room may gather for it without a guess."""
+        """Whether capacity may gather for it without a guess."""
         return bool(self.credit and self.sizes())
 
 
 class Gathering(msgspec.Struct, eq=False):
-    """The room that is collected on one host."""
+    """The capacity that is collected on one host."""
 
     guest: Guest
     size: Vector
     share: int
-    """The size in millionths of the cluster, or of the quota in which the room is kept too."""
+    """The size in millionths of the cluster, or of the quota in which the capacity is kept too."""
     quota_rival: QueueEntry | None
-    """The job that has used up a quota of the guest, if any. The room is then also kept in that quota, on all hosts."""
+    """The job that has used up a quota of the guest, if any. The capacity is then also kept in that quota, on all hosts."""
     is_guess: bool
     since_us: int
     until_us: int
@@ -84,11 +84,11 @@ class GatheringBook:
         """The busy hosts on which a task has just ended -> when."""
 
     def may_cut(self, host: Host) -> bool:
-        """Whether room gathers anywhere, or may begin to on the host."""
+        """Whether capacity gathers anywhere, or may begin to on the host."""
         return bool(self.on) or host in self.freed_us
 
     def end(self, host: Host, now_us: int, *, is_used: bool = False) -> None:
-        """Keep the host no longer. After a guess whose room was not used, guesses pause."""
+        """Keep the host no longer. After a guess whose capacity was not used, guesses pause."""
         gathering = self.on.pop(host)
         del gathering.guest.hosts[host]
         self.freed_us.pop(host, None)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.request import HostSpec
-from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Load, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import AgentId
@@ -121,10 +121,10 @@ class Host:
         """Return those of these ports that are not among the host's resources."""
         return ranges.subtract(ports, self.spec.ports) if ports else ()
 
-    def capacity(self, job: QueueEntry) -> Room:
-        """Return the room that the job would have if nothing ran here."""
+    def capacity(self, job: QueueEntry) -> FreeCapacity:
+        """Return the capacity that the job would have if nothing ran here."""
         if self.is_plain and not self.given_ports:
-            return Room(self.total_vector, (), ranges.size(self.spec.ports))
+            return FreeCapacity(self.total_vector, (), ranges.size(self.spec.ports))
 
         usable = self.usable_part(job, self.total)
         vector = self._kinds.vector(usable)
@@ -132,7 +132,7 @@ class Host:
         # An exclusive task needs all cpus and memory, so another role's reservation counts like a task.
         slots = ALL_SLOTS if vector[:2] == self.total_vector[:2] else ALL_SLOTS - 1
         closed = ranges.union(ranges.subtract(self.spec.ports, ports), self.closed_ports(job.preferences.port_owner))
-        return Room(vector, closed, ranges.size(ports), slots)
+        return FreeCapacity(vector, closed, ranges.size(ports), slots)
 
     def has_unneeded_gpus(self, shape: Vector) -> bool:
         """Whether the agent has GPUs, and a task of this shape would only take the cpus and memory that they need."""

@@ -7,7 +7,7 @@ The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system",
 2. A later job is planned only on hosts that no earlier planned job could use. So partitions do not block each other.
    But it may share their hosts if it is overdue, or if only one of the two needs GPUs or the like: the earlier start
    may be weeks away, for a reason that does not concern the later job.
-3. If the limits do not make room, the job waits for tasks without one, the oldest first. That choice is stable, since
+3. If the limits do not free up capacity, the job waits for tasks without one, the oldest first. That choice is stable, since
    whatever starts later is younger. Of tasks that start together, those that have passed the job count as younger.
 4. A job never waits for a service. Another task may be a service in all but name, so the tasks that are older than half
    of the job's wait come last, and are not waited for beyond a certain age. As the wait grows, every task that does end
@@ -28,7 +28,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDeman
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITED, QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, Need
-from mesos_actor.actors.master_parts.scheduling.room import Load, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Search, Snapshot
 from mesos_actor.actors.master_parts.scheduling.timeline import SIMULTANEOUS_US, SOMEDAY_US, Booking, Release, Timeline
 from mesos_actor.actors.master_parts.scheduling.vectors import FIRST_SPECIAL_INDEX, Vector, contains
@@ -54,7 +54,7 @@ def alternatives(pending: PendingDemand) -> list[list[Need]]:
 
 
 def end_by_limit_us(occupant: Occupant, now_us: int) -> int:
-    """Return when a task ends at the latest; NEVER_US if nothing says so. A task that is ending still holds its room,
+    """Return when a task ends at the latest; NEVER_US if nothing says so. A task that is ending still holds its capacity,
     so its end is after `now_us`."""
     if occupant.is_preempted:
         return now_us + 1
@@ -112,7 +112,7 @@ class Planner:
         if pending.declined_until_us:
             hosts = [host for host in hosts if pending.declined_until_us.get(host.agent_id, 0) <= snapshot.now_us]
 
-        # The room that gathers for a guest looks free. A plan that moved there would give up the room that it has kept.
+        # The capacity that gathers for a guest looks free. A plan that moved there would give up the capacity that it has kept.
         gatherer = Gatherer(snapshot.state)
         kept = {host for host in snapshot.state.gatherings.on if gatherer.is_kept_from(job, host)}
         for needs in alternatives(pending):
@@ -151,13 +151,13 @@ def _keep_all(snapshot: Snapshot, search: Search) -> PlannedStart | None:
         snapshot.now_us,
         is_certain=False,
         hosts=dict.fromkeys(hosts, Load(zero)),
-        spare=dict.fromkeys(hosts, Room(zero)),
+        spare=dict.fromkeys(hosts, FreeCapacity(zero)),
         suitable=set(hosts),
     )
 
 
 class _StartFinder:
-    """Finds one planned start, which leaves the `avoided` plans their room for as long as it may run."""
+    """Finds one planned start, which leaves the `avoided` plans their capacity for as long as it may run."""
 
     def __init__(self, snapshot: Snapshot, search: Search, avoided: Sequence[PlannedStart]) -> None:
         self._snapshot = snapshot
@@ -166,7 +166,7 @@ class _StartFinder:
         self._search = search
         self._job = search.job
         self._avoided = avoided
-        self._room_beside_newest: dict[Host, Room] = {}
+        self._capacity_beside_newest: dict[Host, FreeCapacity] = {}
         self._timeline = Timeline(snapshot, self._end_us)
         for plan in avoided:
             self._timeline.book(Booking(plan.job, self._now_us, NEVER_US, plan.hosts))
@@ -174,7 +174,7 @@ class _StartFinder:
     def find(self, active_hosts: Sequence[Host]) -> PlannedStart | None:
         booking = self._timeline.earliest_start(self._search)
         if booking is None:
-            # A gang must not lose the room that the last leader kept for it, just because some hosts report sooner.
+            # A gang must not lose the capacity that the last leader kept for it, just because some hosts report sooner.
             is_recovering = self._state.facts.is_recovering(self._now_us)
             return _keep_all(self._snapshot, self._search) if is_recovering else None
 
@@ -187,8 +187,8 @@ class _StartFinder:
         return plan
 
     def _awaits_answer_of_service(self, plan: PlannedStart) -> bool:
-        """Whether the job would fit now in room that is on offer to a service. A service is offered more hosts than it
-        needs, so only its answer shows which of the free room the job can spare."""
+        """Whether the job would fit now in capacity that is on offer to a service. A service is offered more hosts than it
+        needs, so only its answer shows which of the free capacity the job can spare."""
         if plan.start_us != self._now_us:
             return False
         occupants = (occupant for host in plan.hosts for occupant in self._snapshot.view(host).occupants)
@@ -221,12 +221,12 @@ class _StartFinder:
         if age_us > max_age_us(self._state.facts, occupant.job):
             return NEVER_US
 
-        # A plan that prefers young tasks moves to wherever it has just let one in, and gives up the room it has kept.
+        # A plan that prefers young tasks moves to wherever it has just let one in, and gives up the capacity it has kept.
         # That costs a batch a turn, but a service's replacement cannot spare one.
         return (LIKELY_US if self._job in self._state.replacing else DOUBTFUL_US) + since_us
 
     def _handicap_us(self, holder: QueueEntry) -> int:
-        """A plan that waited for a task which it has let into its spare room would count that room as spare again."""
+        """A plan that waited for a task which it has let into its spare capacity would count that capacity as spare again."""
         return PASSING_US if self._is_behind(holder) else 0
 
     def _is_behind(self, holder: QueueEntry) -> bool:
@@ -238,20 +238,20 @@ class _StartFinder:
         return tree.sort_key_of(holder) > tree.sort_key_of(job)
 
     def _has_passed(self, host: Host, holder: QueueEntry) -> bool:
-        """Whether the holder's newest tasks have got room that the plan did not need, on its hosts or on others. If the
-        plan moved into that room at once, later jobs would get the kept room too."""
+        """Whether the holder's newest tasks have got capacity that the plan did not need, on its hosts or on others. If the
+        plan moved into that capacity at once, later jobs would get the kept capacity too."""
         previous = self._state.plans.get(self._job)
         if previous is None or not self._is_behind(holder):
             return False
         if host not in previous.hosts:
             return not self._awaits_own_task
-        if host not in self._room_beside_newest:
-            self._room_beside_newest[host] = self._find_room_beside_newest(host)
-        return not self._room_beside_newest[host].shortfall(previous.hosts[host])
+        if host not in self._capacity_beside_newest:
+            self._capacity_beside_newest[host] = self._find_capacity_beside_newest(host)
+        return not self._capacity_beside_newest[host].shortfall(previous.hosts[host])
 
     @cached_property
     def _awaits_own_task(self) -> bool:
-        """Whether the previous plan needs no more than the room of one of the job's tasks. It then keeps nothing, and
+        """Whether the previous plan needs no more than the capacity of one of the job's tasks. It then keeps nothing, and
         must be free to move: a host with a stream of short tasks always has one that has just started."""
         previous = self._state.plans[self._job]
         for host, load in previous.hosts.items():
@@ -262,18 +262,18 @@ class _StartFinder:
                 return False
         return bool(previous.hosts)
 
-    def _find_room_beside_newest(self, host: Host) -> Room:
+    def _find_capacity_beside_newest(self, host: Host) -> FreeCapacity:
         """The host's capacity without what the jobs behind this one have just got."""
-        room = host.capacity(self._job)
+        capacity = host.capacity(self._job)
         for occupant in self._snapshot.view(host).occupants:
             is_new = occupant.kind == "offer" or self._now_us - occupant.since_us < JUST_STARTED_US
             if is_new and self._is_behind(occupant.job):
-                room -= self._snapshot.usable_load(self._job, host, occupant)
-        return room
+                capacity -= self._snapshot.usable_load(self._job, host, occupant)
+        return capacity
 
     def _end_of_offer_us(self, host: Host, holder: QueueEntry) -> int:
         """An offer that is cut to its tasks counts as those tasks. Any other may come back at once. The plan does not
-        move to other hosts for that hope, because it would give up the room that it has kept."""
+        move to other hosts for that hope, because it would give up the capacity that it has kept."""
         pending = holder.pending
         if pending is None or not pending.is_exact:
             previous = self._state.plans.get(self._job)
@@ -287,7 +287,7 @@ class _StartFinder:
 
     def _end_of_claim_us(self, holder: QueueEntry) -> int:
         """A batch's claim ends with the tasks that it is for. Without that end, a job that needs the host would have no
-        plan during the preemption, and later jobs would get the rest of the victims' room."""
+        plan during the preemption, and later jobs would get the rest of the victims' capacity."""
         if not holder.preferences.is_queued:
             return NEVER_US
         if holder.pending is not None and holder.pending.time_limit_us:
@@ -308,12 +308,12 @@ class _StartFinder:
 
     # -- hosts
 
-    def _room_now(self, host: Host) -> Room:
-        room = self._timeline.profile(self._job, host).present
+    def _free_capacity_now(self, host: Host) -> FreeCapacity:
+        capacity = self._timeline.profile(self._job, host).present
         for plan in self._avoided:
             if host in plan.hosts:
-                room -= plan.hosts[host]
-        return room
+                capacity -= plan.hosts[host]
+        return capacity
 
     def _plan_for(self, booking: Booking) -> PlannedStart:
         found_us = booking.start_us
@@ -333,24 +333,24 @@ class _StartFinder:
 
         plan = PlannedStart(self._job, start_us, is_certain, booking.hosts, suitable=set(self._search.all_hosts()))
         for host, load in booking.hosts.items():
-            room = self._room_now(host)
+            capacity = self._free_capacity_now(host)
             for release in self._timeline.profile(self._job, host).releases:
                 if is_in_time(release.time_us) and self._is_sure(release):
-                    room += release.load
-            plan.spare[host] = room - load
+                    capacity += release.load
+            plan.spare[host] = capacity - load
         return plan
 
     def _awaited_on(self, host: Host, booking: Booking) -> Iterator[Release]:
         """Yield the releases that the booking needs. The oldest tasks without a limit count first: otherwise a task
-        that was let into the spare room would count as one to wait for, and its room as spare again."""
+        that was let into the spare capacity would count as one to wait for, and its capacity as spare again."""
         releases = self._timeline.profile(self._job, host).releases
         in_time = [release for release in releases if release.time_us <= booking.start_us]
         in_time.sort(key=lambda release: (release.time_us < SOMEDAY_US, release.time_us % SOMEDAY_US))
 
-        room = self._room_now(host)
+        capacity = self._free_capacity_now(host)
         for release in in_time:
-            if release.load.relieves(room.shortfall(booking.hosts[host])):
-                room += release.load
+            if release.load.relieves(capacity.shortfall(booking.hosts[host])):
+                capacity += release.load
                 yield release
 
     # -- quotas
@@ -358,7 +358,7 @@ class _StartFinder:
     def _within_quota(
         self, account: QuotaAccount, plan: PlannedStart, hosts_free_us: int, active_hosts: Sequence[Host]
     ) -> PlannedStart | None:
-        """Complete a plan whose hosts are free at `hosts_free_us`. If the quotas have room only later, no host is kept:
+        """Complete a plan whose hosts are free at `hosts_free_us`. If the quotas have free capacity only later, no host is kept:
         a role at its limit must not take even more from the others."""
         size = self._unreserved_size(plan)
         profiles = (self._timeline.profile(self._job, host) for host in active_hosts)
@@ -366,11 +366,11 @@ class _StartFinder:
         releases.sort(key=attrgetter("time_us"))
 
         whole_size = tuple(map(sum, zip(*(load.vector for load in plan.hosts.values()), strict=True)))
-        found_us = self._find_quota_room(size, whole_size or size, releases)
+        found_us = self._find_quota_capacity(size, whole_size or size, releases)
         if found_us is None:
             return None
-        user_room = account.user_room(self._state.kinds.zero)
-        waits_for_own_limit = found_us > hosts_free_us and not contains(user_room, size)
+        user_capacity = account.user_capacity(self._state.kinds.zero)
+        waits_for_own_limit = found_us > hosts_free_us and not contains(user_capacity, size)
         if found_us > hosts_free_us:
             plan = PlannedStart(self._job, self._expected_us(found_us), is_certain=found_us < SOMEDAY_US)
         found_us = max(found_us, hosts_free_us)
@@ -388,7 +388,7 @@ class _StartFinder:
         quotas.charge(self._job, size)
 
         for meter, trial in zip(account.all_meters(), quotas.copy_of(account).all_meters(), strict=True):
-            # Who is at their own limit keeps no room in the role's quota, which colleagues could use meanwhile.
+            # Who is at their own limit keeps no capacity in the role's quota, which colleagues could use meanwhile.
             if waits_for_own_limit and not any(meter in allowance.meters for allowance in account.allowances):
                 continue
             if size[meter.resource_index] and meter.limit < UNLIMITED:
@@ -405,20 +405,20 @@ class _StartFinder:
             total = tuple(map(add, total, added))
         return total
 
-    def _find_quota_room(self, size: Vector, whole_size: Vector, releases: Sequence[Release]) -> int | None:
+    def _find_quota_capacity(self, size: Vector, whole_size: Vector, releases: Sequence[Release]) -> int | None:
         """Return the first time at which the quotas allow `size`, and the limits for each user `whole_size`, which
         includes reserved resources. None if they never do."""
         quotas = self._snapshot.trial_quotas()
 
-        def has_room() -> bool:
-            return contains(quotas.room(self._job), size) and contains(quotas.user_room(self._job), whole_size)
+        def has_capacity() -> bool:
+            return contains(quotas.free_capacity(self._job), size) and contains(quotas.user_capacity(self._job), whole_size)
 
-        if has_room():
+        if has_capacity():
             return self._now_us
 
         for release in releases:
             self._snapshot.work += 1
             quotas.charge(release.occupant.job, release.load.vector, -1)
-            if has_room():
+            if has_capacity():
                 return release.time_us
         return None

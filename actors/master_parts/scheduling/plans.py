@@ -10,21 +10,21 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import UNLIMITED_BA
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter
 from mesos_actor.actors.master_parts.scheduling.quota_rules import counts_towards_guarantee
-from mesos_actor.actors.master_parts.scheduling.room import Load, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
 MIN_DOUBTFUL_US = 5 * 60 * 1_000_000
 
 
 def max_age_us(facts: HostFacts, job: QueueEntry) -> int:
-    """Return the age from which no room is kept for the end of the job's tasks without a time limit. A notebook, or a
+    """Return the age from which no capacity is kept for the end of the job's tasks without a time limit. A notebook, or a
     workflow's driver whose steps stand behind the waiting job, must not idle the cluster for long."""
     longest_run_us = facts.longest_run_us(job.preferences.principal)
     return min(UNLIMITED_BATCH_US, max(MIN_DOUBTFUL_US, 2 * longest_run_us))
 
 
 def is_running_service(job: QueueEntry) -> bool:
-    """Whether it is a service that runs below its minimum. No kept room may leave it so for hours."""
+    """Whether it is a service that runs below its minimum. No kept capacity may leave it so for hours."""
     return job.preferences.is_service and job.has_run and not job.is_elastic
 
 
@@ -44,8 +44,8 @@ class PlannedStart(msgspec.Struct, eq=False):
     is_certain: bool
     """False if it waits for a task without a time limit. `start_us` is then a guess, which is not shown to users."""
     hosts: dict[Host, Load] = {}
-    """What it will take of each. Empty if it waits longer for room in a quota than for hosts."""
-    spare: dict[Host, Room] = {}
+    """What it will take of each. Empty if it waits longer for capacity in a quota than for hosts."""
+    spare: dict[Host, FreeCapacity] = {}
     """For each of `hosts`, what will be left beside it."""
     spare_quota: dict[Meter, int] = {}
     """The same for the limits of its role, of the roles above, and of the cluster."""

@@ -1,4 +1,4 @@
-"""Applies quotas to offers: cuts an offer to a role's room, and puts roles below their guarantee first."""
+"""Applies quotas to offers: cuts an offer to a role's free capacity, and puts roles below their guarantee first."""
 
 from __future__ import annotations
 
@@ -34,36 +34,36 @@ def idle_charges(book: QuotaBook, host: Host, kinds: Kinds) -> Charges:
 
 
 def within_quota(account: QuotaAccount, bundle: Bundle, kinds: Kinds, *, borrows: bool) -> Bundle | None:
-    """The part of `bundle` for which the account has room: `bundle` itself if that is all, None if it is useless."""
+    """The part of `bundle` for which the account has free capacity: `bundle` itself if that is all, None if it is useless."""
     resources, vector = bundle
     is_reserved = vector[0] and vector[1] and resources.entries[0].role == account.role != "*"
     is_counted = is_reserved and not account.allowances and len(resources.roles()) == 1
     if is_counted or account.admits(vector):  # own reservations count already, but not for any one user
         return bundle
-    rooms = {role: account.room(kinds.zero, role, borrows=borrows) for role in {"*", *resources.roles()}}
-    if len(rooms) == 1 and not all(
-        rooms["*"][resource_index] for resource_index in ESSENTIAL
+    capacities = {role: account.free_capacity(kinds.zero, role, borrows=borrows) for role in {"*", *resources.roles()}}
+    if len(capacities) == 1 and not all(
+        capacities["*"][resource_index] for resource_index in ESSENTIAL
     ):  # a role at its limit: no need to cut
         return None
     kept = {}
-    user_room = account.user_room(kinds.zero)
+    user_capacity = account.user_capacity(kinds.zero)
     for entry in sorted(resources.entries, key=lambda entry: (entry.role == "*", -len(entry.role))):
         resource_index = kinds.index_of(entry)
         if resource_index is not None:
-            amount = min(entry.scalar, rooms[entry.role][resource_index], user_room[resource_index])
+            amount = min(entry.scalar, capacities[entry.role][resource_index], user_capacity[resource_index])
             if entry.details is not None and amount < entry.details.size_milli:
                 amount = 0  # a volume or a mount disk cannot be divided
             kept[entry] = amount
-            user_room[resource_index] -= amount
+            user_capacity[resource_index] -= amount
             if len(entry.role) < len(account.role):  # an ancestor's reservation is new to this account
-                for room in rooms.values():
-                    room[resource_index] = max(0, room[resource_index] - amount)
+                for capacity in capacities.values():
+                    capacity[resource_index] = max(0, capacity[resource_index] - amount)
             elif entry.role == "*":
-                rooms["*"][resource_index] -= amount
+                capacities["*"][resource_index] -= amount
     cut = resources
     if any(amount < entry.scalar for entry, amount in kept.items()):
         cut, vector = with_amounts(resources, kept, kinds)
-    if is_useless((cut, vector), (resource_index for resource_index in ESSENTIAL if not rooms["*"][resource_index])):
+    if is_useless((cut, vector), (resource_index for resource_index in ESSENTIAL if not capacities["*"][resource_index])):
         return None
     return bundle if cut is resources else (cut, vector)
 
@@ -78,19 +78,19 @@ def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector, *, names
     names = {resource_index: name for name, resource_index in book.indexes.items()}
     for allowance in account.allowances:
         for own in allowance.meters:
-            if _room_millionths(own, pending) < 1_000_000:
+            if _free_millionths(own, pending) < 1_000_000:
                 if book.is_paused:
                     return _paused_text(allowance)
                 return user_limit_text(allowance.role, names[own.resource_index], own)
 
-    at = min(range(len(account.meters)), key=lambda at: _room_millionths(account.meters[at], pending))
+    at = min(range(len(account.meters)), key=lambda at: _free_millionths(account.meters[at], pending))
     meter = account.meters[at]
     name = names[account.meters[at].resource_index]
-    room = meter.room()
+    capacity = meter.free_capacity()
     for holder in reversed(account.chain[1:]):
         limit = holder.meters[at].limit
         consumed = holder.meters[at].consumed
-        if limit - consumed <= room:
+        if limit - consumed <= capacity:
             if book.is_paused:
                 return _paused_text(holder)
             used = amount_text(name, consumed)
@@ -98,7 +98,7 @@ def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector, *, names
     others = [other for other in book.guaranteed if other not in account.chain and other.meters[at].headroom]
     kept = ", ".join(f"'{other.role}' ({name}:{amount_text(name, other.meters[at].headroom)})" for other in others[:3])
     if not kept:
-        return f"the cluster has only {name}:{amount_text(name, room)} left"
+        return f"the cluster has only {name}:{amount_text(name, capacity)} left"
     if not names_others:
         kept = "other roles"
     elif len(others) > 3:
@@ -118,9 +118,9 @@ def user_limit_text(role: str, name: str, meter: Meter) -> str:
     )
 
 
-def _room_millionths(meter: Meter, pending: Vector) -> int:
+def _free_millionths(meter: Meter, pending: Vector) -> int:
     amount = pending[meter.resource_index] or meter.resource_index in ESSENTIAL
-    return meter.room() * 1_000_000 // amount if amount else 1 << 100
+    return meter.free_capacity() * 1_000_000 // amount if amount else 1 << 100
 
 
 def counts_towards_guarantee(account: QuotaAccount, job: QueueEntry) -> bool:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint, Site, built_in_attributes, parse_constraint
 from mesos_actor.actors.master_parts.scheduling.matching import MatchingHosts
-from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Load, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector
 from mesos_actor.protocol.ids import AgentId, host_of
 from mesos_actor.protocol.messages.values import AgentInfo, Demand
@@ -129,25 +129,25 @@ class Request(msgspec.Struct, eq=False):
         """Return the request for hosts that are known to meet its conditions."""
         return replace(self, conditions=()) if self.conditions else self
 
-    def load_on(self, host: HostSpec, room: Room, count: int = 1) -> Load:
-        """Return what `count` tasks take of `room`. An exclusive task takes all cpus and memory of that room."""
+    def load_on(self, host: HostSpec, capacity: FreeCapacity, count: int = 1) -> Load:
+        """Return what `count` tasks take of `capacity`. An exclusive task takes all cpus and memory of that capacity."""
         vector = self.shape if count == 1 else tuple([count * amount for amount in self.shape])
         if self.is_exclusive:
-            vector = (*map(max, vector[:2], room.free), *vector[2:])
+            vector = (*map(max, vector[:2], capacity.free), *vector[2:])
 
         port_count = count * self.picked_ports
         if self.fixed_ports:
             port_count += ranges.size(ranges.intersect(self.fixed_ports, host.ports))
         return Load(vector, self.fixed_ports, port_count, count * self.slots)
 
-    def room_in(self, host: HostSpec, free: Resources, slots: int = ALL_SLOTS) -> Room:
-        """Return the room that the resources `free` of this host are for the request."""
+    def free_capacity_in(self, host: HostSpec, free: Resources, slots: int = ALL_SLOTS) -> FreeCapacity:
+        """Return the capacity that the resources `free` of this host are for the request."""
         free_ports = free.ranges("ports")
-        return Room(self.kinds.vector(free), ranges.subtract(host.ports, free_ports), ranges.size(free_ports), slots)
+        return FreeCapacity(self.kinds.vector(free), ranges.subtract(host.ports, free_ports), ranges.size(free_ports), slots)
 
 
 def slots_of(*, is_exclusive: bool, is_on_every_host: bool) -> int:
-    """Return the slots that a task takes; see room.py."""
+    """Return the slots that a task takes; see free_capacity.py."""
     if is_exclusive:
         return ALL_SLOTS
     return 0 if is_on_every_host else 1

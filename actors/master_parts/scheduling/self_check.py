@@ -47,8 +47,8 @@ def _check_book(state: SchedulingState, book: QuotaBook) -> None:
         assert job.account is book.account_of_user(job.role, job.user.principal)
         fresh.account_of_user(job.role, job.user.principal).charge(job.amounts)
     for job in state.tree.jobs():
-        kept_room = book.account_of_user(job.role, job.user.principal).user_room(state.kinds.zero)
-        assert kept_room == fresh.account_of_user(job.role, job.user.principal).user_room(state.kinds.zero)
+        kept_capacity = book.account_of_user(job.role, job.user.principal).user_capacity(state.kinds.zero)
+        assert kept_capacity == fresh.account_of_user(job.role, job.user.principal).user_capacity(state.kinds.zero)
     for host in state.hosts.values():
         fresh.set_idle(host.agent_id, idle_charges(fresh, host, state.kinds))
     for role in ("", *book.accounts):
@@ -75,7 +75,7 @@ def _check_host(state: SchedulingState, host: Host) -> None:
             assert amounts == vector(resources), f"{name}: {resources} is kept as {amounts}"
     assert host.total.contains(host.free)
     for job, keeping in state.kept.on(name).items():
-        assert not keeping.held or host.taken[job][0].contains(keeping.held), f"{name}: a kept room is not allocated"
+        assert not keeping.held or host.taken[job][0].contains(keeping.held), f"{name}: kept capacity is not allocated"
     should_be_open = host.active and state.is_allocatable(host.free_vector)
     assert (host in state.open) == should_be_open, f"{name}: open is {not should_be_open}"
 

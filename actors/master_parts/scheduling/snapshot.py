@@ -16,7 +16,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDeman
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQuotas
 from mesos_actor.actors.master_parts.scheduling.request import Need, Request, Window, slots_of
-from mesos_actor.actors.master_parts.scheduling.room import Load
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 from mesos_actor.protocol.resources import ranges
@@ -26,7 +26,7 @@ class HostView(msgspec.Struct, gc=False):
     """One host, as it was when the snapshot first looked at it."""
 
     occupants: list[Occupant]
-    """All that holds room there, including offers and kept rooms."""
+    """All that holds capacity there, including offers and kept capacity."""
     windows: Sequence[Window]
     claim: Claim | None
     is_active: bool
@@ -41,9 +41,9 @@ class Search(msgspec.Struct, eq=False):
     hosts: dict[Need, list[Host]]
     """For each need, the hosts that could hold one of its tasks if they were empty."""
     duration_us: int
-    """How long the tasks need their room; 0: for ever."""
+    """How long the tasks need their capacity; 0: for ever."""
     not_before_us: int = 0
-    """Bookings only take room away, so a search for a further such task continues where the last has ended."""
+    """Bookings only take capacity away, so a search for a further such task continues where the last has ended."""
 
     def size(self) -> Vector:
         """Return the scalars of all its tasks."""
@@ -94,7 +94,7 @@ class Snapshot:
         return view
 
     def read_host(self, host: Host) -> None:
-        """Look at a host as it is now. A host that has been removed has no room."""
+        """Look at a host as it is now. A host that has been removed has no free capacity."""
         state = self.state
         if state.hosts.get(host.agent_id) is not host:
             self._views[host] = HostView([], (), None, is_active=False)
@@ -121,9 +121,9 @@ class Snapshot:
         return HostView(occupants, state.facts.windows(host.agent_id), state.claims.get(host), host.active)
 
     def idle_occupants(self, host: Host) -> Iterator[Occupant]:
-        """Yield the host's kept rooms and unanswered offers."""
+        """Yield the host's kept capacity and unanswered offers."""
         state = self.state
-        kept_rooms = state.kept.on(host.agent_id)
+        kept_capacity = state.kept.on(host.agent_id)
         for job, (allocated, _) in host.taken.items():
             used = state.facts.used(job, host.agent_id)
             if allocated == used:
@@ -131,7 +131,7 @@ class Snapshot:
 
             offered = allocated.without(used)
             is_on_every_host = job.preferences.is_on_every_host
-            kept = kept_rooms.get(job)
+            kept = kept_capacity.get(job)
             if kept is not None and kept.held:
                 offered = offered.without(kept.held)
                 slots = slots_of(is_exclusive=False, is_on_every_host=is_on_every_host)

@@ -19,7 +19,7 @@ from mesos_actor.actors.master_parts.scheduling.facts import HostFacts, Occupant
 from mesos_actor.actors.master_parts.scheduling.fit import Misfit, fit
 from mesos_actor.actors.master_parts.scheduling.guests import GatheringBook
 from mesos_actor.actors.master_parts.scheduling.host import Bundle, Claim, Host
-from mesos_actor.actors.master_parts.scheduling.kept_rooms import KeptRooms
+from mesos_actor.actors.master_parts.scheduling.kept_capacity import KeptCapacity
 from mesos_actor.actors.master_parts.scheduling.matching import MatchingHosts
 from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart
 from mesos_actor.actors.master_parts.scheduling.queue.demand import Preferences
@@ -30,7 +30,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.role_tree import MILLIONTH
 from mesos_actor.actors.master_parts.scheduling.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from mesos_actor.actors.master_parts.scheduling.readings import HostReadings
 from mesos_actor.actors.master_parts.scheduling.request import Peers, Request
-from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector, contains
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
@@ -155,7 +155,7 @@ class SchedulingState:
         self.matching = MatchingHosts(self._list_conditions)
         self.facts = HostFacts()
         self.readings = HostReadings()
-        self.kept = KeptRooms(self.hosts, self.claims, self.tree, self.kinds, self.mark_changed)
+        self.kept = KeptCapacity(self.hosts, self.claims, self.tree, self.kinds, self.mark_changed)
         self.gatherings = GatheringBook(self.tree, self.mark_changed)
         self.replacing: dict[QueueEntry, None] = {}
         """The waiting services that lack the replacement of a copy, longest waiting first."""
@@ -171,7 +171,7 @@ class SchedulingState:
         self.replan_us: dict[QueueEntry, int] = {}
         """Until when the result of costly planning stands."""
         self.firm: dict[QueueEntry, None] = {}
-        """The jobs for which room has been kept, oldest first."""
+        """The jobs for which capacity has been kept, oldest first."""
         self.inherited_firm: set[FrameworkId] = set()
         """Those of the last leader that have not declared their demand yet."""
         self.overdue: dict[QueueEntry, None] = {}
@@ -229,8 +229,8 @@ class SchedulingState:
         borrows = job.pending is not None and job.pending.borrows_volumes
         return borrows and job.role in self.facts.roles_past_cordon(host.agent_id)
 
-    def may_keep_rooms(self, job: QueueEntry) -> bool:
-        """Workers end with their driver, and get their room together with its next attempt."""
+    def may_keep_capacity(self, job: QueueEntry) -> bool:
+        """Workers end with their driver, and get their capacity together with its next attempt."""
         has_role = job.role in self.frameworks[job.framework_id].roles
         return has_role and (job.has_driver or not job.preferences.driver)
 
@@ -287,7 +287,7 @@ class SchedulingState:
         return self.is_allocatable(vector) and (job.pending is None or job.pending.is_large_enough(vector))
 
     def is_useful_part(self, job: QueueEntry, part: Bundle, whole: Bundle) -> bool:
-        """Like `is_useful`, for what is left of `whole` beside the room that is kept for somebody else."""
+        """Like `is_useful`, for what is left of `whole` beside the capacity that is kept for somebody else."""
         _, vector = part
         _, whole_vector = whole
         if job.pending is not None and job.pending.is_exclusive and vector[:2] != whole_vector[:2]:
@@ -328,8 +328,8 @@ class SchedulingState:
             peers.add(host.spec)
         return peers
 
-    def room_in(self, job: QueueEntry, host: Host, bundle: Bundle) -> Room:
-        """Return the room that an offer of `bundle` would be for the job's declared tasks."""
+    def free_capacity_in(self, job: QueueEntry, host: Host, bundle: Bundle) -> FreeCapacity:
+        """Return the capacity that an offer of `bundle` would be for the job's declared tasks."""
         resources, vector = bundle
         pending = job.pending
         assert pending is not None
@@ -340,7 +340,7 @@ class SchedulingState:
         elif any(demand.exclusive for demand in pending.demands) and self._is_vacant(host, vector):
             slots = ALL_SLOTS
         if not pending.has_ports:
-            return Room(vector, slots=slots)
+            return FreeCapacity(vector, slots=slots)
 
         free_ports = resources.ranges("ports")
         taken_ports = ranges.subtract(host.spec.ports, free_ports)
@@ -352,7 +352,7 @@ class SchedulingState:
         claim = self.claims.get(host)
         if claim is not None and claim.job is not job:
             taken_ports = ranges.union(taken_ports, claim.load.ports)
-        return Room(vector, taken_ports, ranges.size(free_ports), slots)
+        return FreeCapacity(vector, taken_ports, ranges.size(free_ports), slots)
 
     def _is_vacant(self, host: Host, vector: Vector) -> bool:
         has_tenants = not all(holder.preferences.is_on_every_host for holder in host.taken)
@@ -366,20 +366,20 @@ class SchedulingState:
                 vector = tuple(map(add, vector, self.kinds.vector(copies)))
         return contains(vector[:2], host.total_vector)
 
-    def room(self, job: QueueEntry) -> list[int]:
+    def free_capacity(self, job: QueueEntry) -> list[int]:
         """How much more of each unreserved kind the quotas allow `job`."""
         if job.account is None:
             return [UNLIMITED] * len(self.totals)
-        return job.account.room(self.kinds.zero, borrows=job.borrows_guarantees)
+        return job.account.free_capacity(self.kinds.zero, borrows=job.borrows_guarantees)
 
-    def has_no_room(self, job: QueueEntry) -> bool:
-        """Whether `room` keeps all unreserved resources from the job, or so much that none of its tasks fits."""
+    def has_no_capacity(self, job: QueueEntry) -> bool:
+        """Whether `free_capacity` keeps all unreserved resources from the job, or so much that none of its tasks fits."""
         if job.account is None or REVOCABLE in job.scopes:
             return False
-        room = self.room(job)
-        if job.pending is not None and not job.pending.is_large_enough(tuple(room)):
+        capacity = self.free_capacity(job)
+        if job.pending is not None and not job.pending.is_large_enough(tuple(capacity)):
             return True
-        return not all(room[resource_index] for resource_index in ESSENTIAL)
+        return not all(capacity[resource_index] for resource_index in ESSENTIAL)
 
     def offer_for(self, job: QueueEntry, host: Host, account: QuotaAccount | None = None) -> Bundle | Withheld:
         """Return all that `job` may be offered of the host now, or why that is nothing.
@@ -516,7 +516,7 @@ class SchedulingState:
             self.firm[job] = None
 
     def forget_plan(self, job: QueueEntry) -> None:
-        """Keep no more room for the job."""
+        """Keep no more capacity for the job."""
         self.plans.pop(job, None)
         self.replan_us.pop(job, None)
         self.firm.pop(job, None)
@@ -630,7 +630,7 @@ class SchedulingState:
             self.filters.drop_job(job)
         if job in self.gatherings.guests and not self.is_guest(job):
             self.gatherings.forget_guest(job, self.now_us)
-        if self.kept and not self.may_keep_rooms(job):
+        if self.kept and not self.may_keep_capacity(job):
             self.kept.replace(job, ())
         if not self.may_compete(job):
             self.tree.leave(job)

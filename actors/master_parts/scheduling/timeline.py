@@ -1,7 +1,7 @@
 """What is free when. Planned starts and expected starts are both found by `Timeline.earliest_start`.
 
 A timeline begins with a snapshot and a rule for when each running task ends. That gives each host a **profile**: its
-room as a step function of time. A **booking** takes room from the profiles, so later searches keep out of its way, as
+free capacity as a step function of time. A **booking** takes capacity from the profiles, so later searches keep out of its way, as
 in conservative backfill. (Mu'alem and Feitelson, "Utilization, predictability, workloads, and user runtime estimates",
 2001)
 
@@ -27,7 +27,7 @@ from mesos_actor.actors.master_parts.scheduling.host import NOTHING, Host
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITED, QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, Need, Peers, Window
-from mesos_actor.actors.master_parts.scheduling.room import Load, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Search, Snapshot
 
 SOMEDAY_US = 1 << 80
@@ -35,9 +35,9 @@ SIMULTANEOUS_US = 2_000_000
 """Ends this close count as one. The ranks of a gang never start at quite the same time, and a plan for the moment at
 which just enough of them have ended would leave nothing spare."""
 MAX_PLACEMENTS = 32
-"""How often a search tries to place a gang whose tasks each have room, but not together. One last try follows."""
+"""How often a search tries to place a gang whose tasks each have free capacity, but not together. One last try follows."""
 MAX_PEER_ENDS = 8
-"""The ends of a job's own tasks that a search under relations looks at. Each end changes the room on all hosts."""
+"""The ends of a job's own tasks that a search under relations looks at. Each end changes the free capacity on all hosts."""
 
 EndRule: TypeAlias = Callable[[Host, Occupant], int]
 """Returns when the occupant of a host ends; NEVER_US if no plan may count on that."""
@@ -48,7 +48,7 @@ _SPEC_OF = attrgetter("spec")
 
 
 class Release(msgspec.Struct, eq=False):
-    """Room that will become free."""
+    """Capacity that will become free."""
 
     time_us: int
     load: Load
@@ -57,7 +57,7 @@ class Release(msgspec.Struct, eq=False):
 
 
 class Booking(msgspec.Struct):
-    """A start, and the room that it takes."""
+    """A start, and the capacity that it takes."""
 
     job: QueueEntry
     start_us: int
@@ -72,56 +72,56 @@ def end_of(start_us: int, time_limit_us: int) -> int:
 
 
 class Profile:
-    """Room as a step function of time. `releases` are sorted by time, and none is in the past."""
+    """Free capacity as a step function of time. `releases` are sorted by time, and none is in the past."""
 
-    def __init__(self, now_us: int, last_room: Room, releases: list[Release]) -> None:
+    def __init__(self, now_us: int, last_capacity: FreeCapacity, releases: list[Release]) -> None:
         self.releases = releases
         self._only_grows = True
 
-        # Going back from the last room keeps a port taken until the last of its holders has ended.
+        # Going back from the last capacity keeps a port taken until the last of its holders has ended.
         times_us: list[int] = []
-        rooms: list[Room] = []
-        room = last_room
+        capacities: list[FreeCapacity] = []
+        capacity = last_capacity
         for release in reversed(releases):
             if not times_us or release.time_us < times_us[-1]:
                 times_us.append(release.time_us)
-                rooms.append(room)
-            room -= release.load
-        self.present = room
-        """The room before any release, even one that is due now."""
+                capacities.append(capacity)
+            capacity -= release.load
+        self.present = capacity
+        """The free capacity before any release, even one that is due now."""
         if not times_us or now_us < times_us[-1]:
             times_us.append(now_us)
-            rooms.append(room)
+            capacities.append(capacity)
 
         self._times_us = times_us[::-1]
-        self._rooms = rooms[::-1]
+        self._capacities = capacities[::-1]
 
     def _split(self, time_us: int) -> int:
         """Return the index of the step that begins at this time, which is not in the past."""
         index = bisect_left(self._times_us, time_us)
         if index == len(self._times_us) or self._times_us[index] != time_us:
             self._times_us.insert(index, time_us)
-            self._rooms.insert(index, self._rooms[index - 1])
+            self._capacities.insert(index, self._capacities[index - 1])
         return index
 
     def next_step_us(self, time_us: int) -> int:
         index = bisect_right(self._times_us, time_us)
         return self._times_us[index] if index < len(self._times_us) else NEVER_US
 
-    def steps(self, start_us: int, duration_us: int) -> list[Room]:
-        """Return the rooms that a task which starts then must fit in."""
+    def steps(self, start_us: int, duration_us: int) -> list[FreeCapacity]:
+        """Return the capacities that a task which starts then must fit in."""
         first = bisect_right(self._times_us, start_us) - 1
         if self._only_grows:
-            return self._rooms[first : first + 1]
-        return self._rooms[first : bisect_left(self._times_us, end_of(start_us, duration_us))]
+            return self._capacities[first : first + 1]
+        return self._capacities[first : bisect_left(self._times_us, end_of(start_us, duration_us))]
 
     def reserve(self, start_us: int, end_us: int, load: Load) -> int:
         """Reserve `load` for this time. Returns the number of steps that have changed."""
         first = self._split(start_us)
-        last = len(self._rooms) if end_us >= NEVER_US else self._split(end_us)
+        last = len(self._capacities) if end_us >= NEVER_US else self._split(end_us)
         self._only_grows = self._only_grows and first == 0 and end_us >= NEVER_US
         for index in range(first, last):
-            self._rooms[index] -= load
+            self._capacities[index] -= load
         return last - first
 
 
@@ -131,7 +131,7 @@ class Timeline:
     Args:
         snapshot: What runs where.
         end_rule: When each occupant ends.
-        quota_hosts: If given, searches also wait for room in the quotas, which the tasks on these hosts release.
+        quota_hosts: If given, searches also wait for capacity in the quotas, which the tasks on these hosts release.
     """
 
     def __init__(self, snapshot: Snapshot, end_rule: EndRule, quota_hosts: Sequence[Host] | None = None) -> None:
@@ -147,7 +147,7 @@ class Timeline:
     # -- profiles
 
     def profile(self, job: QueueEntry, host: Host) -> Profile:
-        """Return the host's room for the job."""
+        """Return the host's free capacity for the job."""
         claim = self._snapshot.view(host).claim
         closed_ports = host.closed_ports(job.preferences.port_owner)
         viewer = (None if host.is_plain else job.scopes, claim is not None and claim.job is job, closed_ports)
@@ -159,7 +159,7 @@ class Timeline:
     def _make_profile(self, job: QueueEntry, host: Host) -> Profile:
         view = self._snapshot.view(host)
         self._snapshot.work += 1 + len(view.occupants)
-        last_room = host.capacity(job)
+        last_capacity = host.capacity(job)
         loads = [(occupant, self._snapshot.usable_load(job, host, occupant)) for occupant in view.occupants]
         claim = view.claim
         if claim is not None and claim.job is not job:
@@ -169,7 +169,7 @@ class Timeline:
         for occupant, load in loads:
             time_us = self._end_rule(host, occupant)
             if time_us >= NEVER_US:
-                last_room -= load
+                last_capacity -= load
             elif occupant.kind == "offer" and load.ports:
                 # An offer has all of the host's free ports, and most of them come back at once.
                 ports = Load(self._snapshot.state.kinds.zero, load.ports, load.port_count)
@@ -179,7 +179,7 @@ class Timeline:
                 releases.append(Release(time_us, load, occupant))
 
         releases.sort(key=_TIME_OF)
-        profile = Profile(self._now_us, last_room, releases)
+        profile = Profile(self._now_us, last_capacity, releases)
         for booking in self._bookings.get(host, ()):
             profile.reserve(booking.start_us, booking.end_us, booking.hosts[host])
         return profile
@@ -207,7 +207,7 @@ class Timeline:
         for meter in account.meters:
             free[meter.resource_index] = meter.limit - (meter.load if is_root else meter.consumed)
 
-        last_room = Room(tuple(free))
+        last_capacity = FreeCapacity(tuple(free))
         releases = []
         for host in hosts:
             occupants = self._snapshot.view(host).occupants
@@ -219,22 +219,22 @@ class Timeline:
                 time_us = self._end_rule(host, occupant)
                 if time_us < NEVER_US:
                     releases.append(Release(time_us, Load(occupant.load.vector), occupant))
-                    last_room += releases[-1].load
+                    last_capacity += releases[-1].load
 
         releases.sort(key=_TIME_OF)
-        return Profile(self._now_us, last_room, releases)
+        return Profile(self._now_us, last_capacity, releases)
 
-    def _least(self, profile: Profile, start_us: int, duration_us: int) -> Room:
+    def _least(self, profile: Profile, start_us: int, duration_us: int) -> FreeCapacity:
         steps = profile.steps(start_us, duration_us)
         self._snapshot.work += 1 + len(steps) // 4
         return reduce(and_, steps)
 
-    def room(self, search: Search, host: Host, start_us: int) -> Room:
+    def free_capacity(self, search: Search, host: Host, start_us: int) -> FreeCapacity:
         """Return what the search could have of the host for all its time."""
         return self._least(self.profile(search.job, host), start_us, search.duration_us)
 
     def book(self, booking: Booking) -> None:
-        """Take the booking's room from later searches."""
+        """Take the booking's capacity from later searches."""
         quota_profiles = self._quota_profiles(booking.job)
         for host, load in booking.hosts.items():
             self._bookings.setdefault(host, []).append(booking)
@@ -265,20 +265,20 @@ class Timeline:
         """A task without a time limit may end at any moment, so maintenance is judged as for a start now."""
         return time_us if time_us < SOMEDAY_US else self._now_us
 
-    def _has_quota_room(self, search: Search, start_us: int) -> bool:
+    def _has_quota_capacity(self, search: Search, start_us: int) -> bool:
         profiles = self._quota_profiles(search.job)
-        rooms = (self._least(profile, start_us, search.duration_us) for profile in profiles)
-        return not any(room.shortfall(Load(search.size())) for room in rooms)
+        capacities = (self._least(profile, start_us, search.duration_us) for profile in profiles)
+        return not any(capacity.shortfall(Load(search.size())) for capacity in capacities)
 
     def place_at(self, search: Search, start_us: int, hosts: Iterable[Host] | None = None) -> Placement:
         """Return where the search fits at this time, on `hosts` or else on any. Empty if it does not fit."""
-        if not self._has_quota_room(search, start_us):
+        if not self._has_quota_capacity(search, start_us):
             return {}
 
         hosts = search.all_hosts() if hosts is None else hosts
-        rooms = {host: self.room(search, host, start_us) for host in hosts}
-        windows = {host: self._snapshot.view(host).windows for host in rooms}
-        self._snapshot.work += len(rooms) * len(search.needs)
+        free_by_host = {host: self.free_capacity(search, host, start_us) for host in hosts}
+        windows = {host: self._snapshot.view(host).windows for host in free_by_host}
+        self._snapshot.work += len(free_by_host) * len(search.needs)
 
         # Tasks take first what is in use now, so that least stays idle meanwhile. But a single task whose time is not
         # known takes the emptiest host, or its plan would move on whenever a task ends there.
@@ -286,11 +286,11 @@ class Timeline:
         prefers_busy = start_us < SOMEDAY_US or not is_single
         busy = {}
         if prefers_busy and start_us > self._now_us:
-            for host, room in rooms.items():
+            for host, capacity in free_by_host.items():
                 free_now = self.profile(search.job, host).present.free
-                busy[host] = replace(room, free=tuple(map(sub, room.free, free_now)))
+                busy[host] = replace(capacity, free=tuple(map(sub, capacity.free, free_now)))
 
-        packing = Packing(rooms, self.peers_at(search, start_us), windows, self._clock_us(start_us))
+        packing = Packing(free_by_host, self.peers_at(search, start_us), windows, self._clock_us(start_us))
         return packing.place(search, busy, emptiest_first=not prefers_busy)
 
     def earliest_start(self, search: Search, max_work: int = UNLIMITED) -> Booking | None:
@@ -323,25 +323,25 @@ class Timeline:
             if -1 in changed:
                 counts.peers = self.peers_at(search, time_us)
                 changed = dict.fromkeys(range(len(hosts)))
-            self._count_room(counts, (hosts[index] for index in changed if index < len(hosts)), time_us)
+            self._count_fitting_tasks(counts, (hosts[index] for index in changed if index < len(hosts)), time_us)
 
-            # A host's room can only shrink until its next event, so the counts tell when placing is worth a try.
+            # A host's free capacity can only shrink until its next event, so the counts tell when placing is worth a try.
             may_try = failures < MAX_PLACEMENTS or not events
-            if not (may_try and counts.suffice() and self._has_quota_room(search, time_us)):
+            if not (may_try and counts.suffice() and self._has_quota_capacity(search, time_us)):
                 continue
-            placement = self.place_at(search, time_us, counts.hosts_with_room())
+            placement = self.place_at(search, time_us, counts.hosts_with_capacity())
             if placement:
                 search.not_before_us = time_us
                 return Booking(search.job, time_us, end_of(time_us, search.duration_us), placement)
 
-            self._count_room(counts, counts.hosts_with_room(), time_us)
+            self._count_fitting_tasks(counts, counts.hosts_with_capacity(), time_us)
             failures += counts.suffice()
         return None
 
     def _schedule_next(
         self, events: list[tuple[int, int]], hosts: list[Host], profiles: list[Profile], index: int, time_us: int
     ) -> None:
-        """Add the next time at which the room of a profile may grow."""
+        """Add the next time at which the free capacity of a profile may grow."""
         if index < 0:
             return
         next_us = profiles[index].next_step_us(time_us)
@@ -352,11 +352,11 @@ class Timeline:
         if next_us < NEVER_US:
             heappush(events, (next_us, index))
 
-    def _count_room(self, counts: _Counts, hosts: Iterable[Host], time_us: int) -> None:
+    def _count_fitting_tasks(self, counts: _Counts, hosts: Iterable[Host], time_us: int) -> None:
         clock_us = self._clock_us(time_us)
         for host in hosts:
-            room = self.room(counts.search, host, time_us)
-            counts.update(host, room, self._snapshot.view(host).windows, clock_us)
+            capacity = self.free_capacity(counts.search, host, time_us)
+            counts.update(host, capacity, self._snapshot.view(host).windows, clock_us)
 
 
 class _Counts:
@@ -367,48 +367,48 @@ class _Counts:
         self.peers = peers
         self._counts = {need: dict.fromkeys(search.hosts[need], 0) for need in search.needs}
         self._totals = dict.fromkeys(search.needs, 0)
-        self._with_room: dict[Host, None] = {}
+        self._with_capacity: dict[Host, None] = {}
 
-    def update(self, host: Host, room: Room, windows: Sequence[Window], clock_us: int) -> None:
-        self._with_room.pop(host, None)
+    def update(self, host: Host, capacity: FreeCapacity, windows: Sequence[Window], clock_us: int) -> None:
+        self._with_capacity.pop(host, None)
         for need, counts in self._counts.items():
             if host in counts:
-                count = fit(need.request, host.spec, room, self.peers.get(need), windows, clock_us).count
+                count = fit(need.request, host.spec, capacity, self.peers.get(need), windows, clock_us).count
                 self._totals[need] += count - counts[host]
                 counts[host] = count
                 if count:
-                    self._with_room[host] = None
+                    self._with_capacity[host] = None
 
     def suffice(self) -> bool:
         return all(total >= need.count for need, total in self._totals.items())
 
-    def hosts_with_room(self) -> list[Host]:
-        return list(self._with_room)
+    def hosts_with_capacity(self) -> list[Host]:
+        return list(self._with_capacity)
 
 
 class Packing:
-    """Puts the tasks of a search into given rooms, by best fit."""
+    """Puts the tasks of a search into given capacities, by best fit."""
 
     def __init__(
         self,
-        rooms: Mapping[Host, Room],
+        free_by_host: Mapping[Host, FreeCapacity],
         peers: Mapping[Need, Peers] | None = None,
         windows: Mapping[Host, Sequence[Window]] | None = None,
         start_us: int = 0,
     ) -> None:
-        self._rooms = rooms
+        self._capacities = free_by_host
         self._peers = peers or {}
         self._windows = windows or {}
         self._start_us = start_us
 
     def place(
-        self, search: Search, preferred: Mapping[Host, Room] | None = None, *, emptiest_first: bool = False
+        self, search: Search, preferred: Mapping[Host, FreeCapacity] | None = None, *, emptiest_first: bool = False
     ) -> Placement:
-        """Return what the tasks take of each host; empty unless all fit. `preferred` parts of the rooms fill first."""
+        """Return what the tasks take of each host; empty unless all fit. `preferred` parts of the capacities fill first."""
         placement: Placement = {}
         for need in search.needs:
             shape = need.request.shape
-            hosts = [host for host in search.hosts[need] if host in self._rooms]
+            hosts = [host for host in search.hosts[need] if host in self._capacities]
             hosts.sort(key=lambda host: host.fit_key(shape), reverse=emptiest_first)
             hosts.sort(key=lambda host: host.has_unneeded_gpus(shape))
 
@@ -420,7 +420,7 @@ class Packing:
         return placement
 
     def _add_need(
-        self, need: Need, hosts: Sequence[Host], earlier: Placement, preferred: Mapping[Host, Room]
+        self, need: Need, hosts: Sequence[Host], earlier: Placement, preferred: Mapping[Host, FreeCapacity]
     ) -> Placement:
         """Return the `earlier` placement together with the need's tasks; empty unless all of those fit."""
         request = need.request
@@ -431,17 +431,17 @@ class Packing:
 
         missing = need.count
         used: set[Host] = set()
-        for rooms in filter(None, (preferred, self._rooms)):
+        for free_by_host in filter(None, (preferred, self._capacities)):
             for host in hosts:
                 if host in used and request.demand.spread:
                     continue
-                room = rooms[host] - placement[host] if host in placement else rooms[host]
+                capacity = free_by_host[host] - placement[host] if host in placement else free_by_host[host]
                 windows = self._windows.get(host, ())
-                count = min(missing, fit(request, host.spec, room, peers, windows, self._start_us).count)
+                count = min(missing, fit(request, host.spec, capacity, peers, windows, self._start_us).count)
                 if not count:
                     continue
 
-                load = request.load_on(host.spec, self._rooms[host], count)
+                load = request.load_on(host.spec, self._capacities[host], count)
                 placement[host] = placement[host] + load if host in placement else load
                 used.add(host)
                 if peers is not None:

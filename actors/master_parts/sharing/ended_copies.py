@@ -1,10 +1,10 @@
-"""Keeps the room of a service's copy from the moment it ends (scheduling/kept_rooms.py).
+"""Keeps the capacity of a service's copy from the moment it ends (scheduling/kept_capacity.py).
 
-The service's scheduler decides which rooms are kept, and stores that in its log. But the master would offer a copy's
-resources to the queue before the scheduler has heard of the copy's end. So the master keeps the room of every ended
+The service's scheduler decides what capacity is kept, and stores that in its log. But the master would offer a copy's
+resources to the queue before the scheduler has heard of the copy's end. So the master keeps the capacity of every ended
 task of a service, until the scheduler has acknowledged that end and said what it wants.
 
-Nothing here is persisted. An agent reports every end that is not acknowledged, so a new leader keeps those rooms too,
+Nothing here is persisted. An agent reports every end that is not acknowledged, so a new leader keeps that capacity too,
 also after a reboot of the whole cluster.
 """
 
@@ -26,13 +26,13 @@ from mesos_actor.protocol.task_state import TaskState
 
 CHECK_US = SECOND_US
 ANSWER_CHECKS = 2
-"""A connected scheduler that has acknowledged an end says within so many checks which rooms it wants."""
+"""A connected scheduler that has acknowledged an end says within so many checks what capacity it wants."""
 MAX_CHECKS = 120
-"""The room of an ended task is kept for at most so many checks, if its scheduler is away or stuck."""
+"""The capacity of an ended task is kept for at most so many checks, if its scheduler is away or stuck."""
 
 
 class _End(msgspec.Struct):
-    room: KeptRoom
+    capacity: KeptRoom
     checks: int = 0
     checks_since_heard: int = 0
 
@@ -54,8 +54,8 @@ class EndedCopies(TermPart):
         self._has_ends = False
 
     @on_event("copy_ended")
-    def keep_room_of(self, task: TaskEntry) -> None:
-        """Keep the room of a task that has just ended, unless the cluster itself has taken that room away."""
+    def keep_capacity_of(self, task: TaskEntry) -> None:
+        """Keep the capacity of a task that has just ended, unless the cluster itself has taken that capacity away."""
         has_done_its_part = is_sidecar(task.task_id) and task.state is TaskState.FINISHED
         if has_done_its_part or task.killed_by in (PREEMPTION, DRAIN):
             return
@@ -64,34 +64,34 @@ class EndedCopies(TermPart):
         if _main_task_of(task) in service.declared_ends:
             return
 
-        room = KeptRoom(task.agent_id, task.room())
-        service.ends[task] = _End(room)
+        capacity = KeptRoom(task.agent_id, task.held_capacity())
+        service.ends[task] = _End(capacity)
         self._has_ends = True
-        self.scheduling.keep_further_room(task.framework_id, room)
+        self.scheduling.keep_further_capacity(task.framework_id, capacity)
 
-    @on_event("rooms_declared")
-    def use_declared_rooms(self, _ctx: Context, framework: FrameworkEntry, rooms: Sequence[KeptRoom]) -> None:
-        """Keep the rooms that the scheduler has declared, in place of those of the ends that it has heard of."""
+    @on_event("kept_capacity_declared")
+    def use_declared_capacity(self, _ctx: Context, framework: FrameworkEntry, capacities: Sequence[KeptRoom]) -> None:
+        """Keep the capacity that the scheduler has declared, in place of that of the ends that it has heard of."""
         service = self._services.setdefault(framework.framework_id, _Service())
-        service.declared = [room for room in rooms if not room.resources.error()]
-        service.declared_ends = {room.ended_task for room in service.declared}
+        service.declared = [capacity for capacity in capacities if not capacity.resources.error()]
+        service.declared_ends = {capacity.ended_task for capacity in service.declared}
         for task in list(service.ends):
             if _main_task_of(task) in service.declared_ends or _is_heard(framework, task):
                 del service.ends[task]
         self._apply(framework.framework_id, service)
 
-    def keep_for_moves(self, ctx: Context, framework_id: FrameworkId, rooms: Sequence[KeptRoom]) -> None:
-        """Keep these rooms too, on the hosts to which the service's volumes are moving."""
+    def keep_for_moves(self, ctx: Context, framework_id: FrameworkId, capacities: Sequence[KeptRoom]) -> None:
+        """Keep this capacity too, on the hosts to which the service's volumes are moving."""
         service = self._services.setdefault(framework_id, _Service())
-        service.moving = rooms
+        service.moving = capacities
         self._apply(framework_id, service)
         self._offers.schedule_allocation(ctx)
 
     def _apply(self, framework_id: FrameworkId, service: _Service) -> None:
         self.cluster.flush()
-        rooms = [*service.declared, *service.moving, *(end.room for end in service.ends.values())]
-        self.scheduling.keep_rooms(framework_id, rooms)
-        if not rooms:
+        capacities = [*service.declared, *service.moving, *(end.capacity for end in service.ends.values())]
+        self.scheduling.keep_capacity(framework_id, capacities)
+        if not capacities:
             del self._services[framework_id]
 
     @on_event("allocated")
@@ -101,7 +101,7 @@ class EndedCopies(TermPart):
 
     @timer("ended-copies")
     def check(self, ctx: Context, _rest: str) -> None:
-        """Give up the rooms about which their schedulers have said nothing in time."""
+        """Give up the capacity about which the schedulers have said nothing in time."""
         for framework_id, service in list(self._services.items()):
             framework = self.cluster.frameworks.get(framework_id)
             if framework is None:

@@ -130,7 +130,7 @@ class GangLaunches(TermPart):
             if problem := offers_error(accept.offer_ids, framework.framework_id, self.outstanding):
                 return TaskState.DROPPED, Reason.INVALID_OFFERS, f"Gang launched with invalid offers: {problem}"
             agents += [found.offer.agent_id for found in [self.outstanding.get(accept.offer_ids[0])] if found]
-        if count > self.launches.limits.task_room(framework.info.principal):
+        if count > self.launches.limits.tasks_left(framework.info.principal):
             text = f"The gang would exceed {self.launches.limits.task_limit_text(framework.info.principal)}"
             return TaskState.DROPPED, Reason.TASK_UNAUTHORIZED, text
         tasks = (task for accept in message.accepts for launch in accept.operations for task in launch.tasks)

@@ -179,7 +179,7 @@ class MasterFacts(HostFacts):
             slots = slots_of(is_exclusive=True, is_on_every_host=False)
         unlisted = ranges.canonical((port, port) for port in unlisted_ports) if unlisted_ports else ()
 
-        # Any job may claim the room of an elastic copy that is stopping, so the plans of earlier jobs must count on it.
+        # Any job may claim the capacity of an elastic copy that is stopping, so the plans of earlier jobs must count on it.
         is_ending = agent.is_ending(task)
         is_yielding = is_ending and owner.runs_until_stopped and owner.job.preferences.min_tasks is not None
         is_victim = task.killed_by == PREEMPTION
@@ -312,6 +312,6 @@ class MasterFacts(HostFacts):
         ranked = [task for task in copies if task.killed_by != PREEMPTION]
         ranked.sort(key=lambda task: task.running_since_us)
         ranked.sort(key=lambda task: task.state is not TaskState.RUNNING or task.healthy is False)
-        # A copy that is ending counts last, but it does count: its replacement needs the room.
+        # A copy that is ending counts last, but it does count: its replacement needs the capacity.
         ranked.sort(key=lambda task: self._cluster.agents[task.agent_id].is_ending(task))
         return {*probes, *ranked[: job.preferences.min_tasks]}

@@ -263,7 +263,7 @@ class Preemptor(TermPart):
                 self._evictions.ask(ctx, preemption)
         self._forget_old_pauses(ctx)
 
-        # Early in a term, agents that have not reported yet may have room.
+        # Early in a term, agents that have not reported yet may have free capacity.
         is_finished = self._state.facts.is_recovering(ctx.now_us) or self._plan_all(ctx)
         if self.preemptions or self._finishing or not is_finished:
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
@@ -316,7 +316,7 @@ class Preemptor(TermPart):
         return is_confirmed
 
     def _is_reclaiming_for_queue(self, job: QueueEntry) -> bool:
-        """Whether elastic work is yielding to another job of the same queue. That plan has room for equal jobs too."""
+        """Whether elastic work is yielding to another job of the same queue. That plan has capacity for equal jobs too."""
         others = (other for other, preemption in self.preemptions.items() if preemption.is_for_fair_share)
         return job.preferences.is_queued and any(other.parent is job.parent for other in others)
 
@@ -363,7 +363,7 @@ class Preemptor(TermPart):
         if is_lost or ctx.now_us >= preemption.deadline_us:
             return True
 
-        # The job may have started in room that is kept for a planned start. The victims' room makes up for that.
+        # The job may have started in capacity that is kept for a planned start. The victims' capacity makes up for that.
         if preemption.is_for_fair_share and preemption.victims and job.holds:
             return False
         if not any(any(claim.load.vector) for claim in claims.values()):
@@ -376,8 +376,8 @@ class Preemptor(TermPart):
             return False
         if preemption.cause is Cause.RESCUE:  # it is for one task or gang, and a second plan might be refused
             return False
-        is_room_kept = any(other is not preemption.job and not other.is_elastic for other in self._state.firm)
-        return preemption.job in self._state.waiting and not is_room_kept
+        is_capacity_kept = any(other is not preemption.job and not other.is_elastic for other in self._state.firm)
+        return preemption.job in self._state.waiting and not is_capacity_kept
 
     def _end(self, ctx: Context, preemption: Preemption) -> None:
         """Release the claims, and spare the victims that were not asked yet."""

@@ -150,15 +150,15 @@ class StartupGate(TermPart):
         request = Request.of(Demand(role, copy.resources, 1, constraints=copy.constraints), is_on_every_host=True)
         spec = HostSpec.of(agent.agent_id, agent.info)
         free = agent.total.without(self.cluster.in_use(agent)).for_role(role)
-        if not fit(request, spec, request.room_in(spec, free)):
+        if not fit(request, spec, request.free_capacity_in(spec, free)):
             return False
 
         # Its unanswered offers count against its quota too.
         book = self._state.book
         if book is None or self.outstanding.count_of(service.framework_id):
             return True
-        room = book.account_of_user(role, service.info.principal).room(self._state.kinds.zero)
-        return all(map(ge, room, self._state.kinds.vector(copy.resources)))
+        capacity = book.account_of_user(role, service.info.principal).free_capacity(self._state.kinds.zero)
+        return all(map(ge, capacity, self._state.kinds.vector(copy.resources)))
 
 
 def _tasks_on(agent: AgentEntry, service: FrameworkEntry) -> list[TaskEntry]:

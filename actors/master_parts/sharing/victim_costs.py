@@ -10,9 +10,9 @@ from mesos_actor.protocol.ids import FrameworkId, TaskId
 
 
 def minimum_for(cluster: ClusterState, victim: Occupant, *, is_elastic: bool) -> int:
-    """Return how many copies must be ready if this room is to be taken from its job.
+    """Return how many copies must be ready if this capacity is to be taken from its job.
 
-    The room of a copy that is unready or restarting has the same minimum, because a service that is short of copies
+    The capacity of a copy that is unready or restarting has the same minimum, because a service that is short of copies
     needs that one back. Elastic copies are the exception: by never getting ready, they could keep any share.
     """
     task = victim.subject

@@ -436,7 +436,7 @@ class ClusterState:
             self.changed_frameworks[entry] = None
 
     def post(self, entry: FrameworkEntry, message: Message, max_mail: int = MAX_MAIL) -> bool:
-        """Wake a dormant job, and keep a message for its scheduler. Returns False if there is no room for that."""
+        """Wake a dormant job, and keep a message for its scheduler. Returns False if there is no space for that."""
         self.wake(entry)
         if len(entry.mail) >= max_mail:
             return False

@@ -85,7 +85,7 @@ class CompletedTable:
             if framework.usage is usage
         }
 
-        # Max-min fairness: from the smallest on, each framework may keep an equal share of the room that is left.
+        # Max-min fairness: from the smallest on, each framework may keep an equal share of the space that is left.
         usage.past_bytes = 0
         for position, framework in enumerate(sorted(sizes, key=sizes.__getitem__)):
             share_bytes = (limit_bytes // 2 - usage.past_bytes) // (len(sizes) - position)

@@ -235,7 +235,7 @@ class TaskEntry(msgspec.Struct, eq=False):
             self.size_bytes = 0
             self.resources = Resources(tuple(entry for entry in self.resources if entry.scalar))
 
-    def room(self) -> Resources:
+    def held_capacity(self) -> Resources:
         """Return its scalars and ports, without roles and volumes."""
         amounts = Counter[str]()
         for entry in self.resources:
@@ -387,7 +387,7 @@ class AgentEntry(msgspec.Struct, eq=False):
     def fit_when_empty(self, request: Request, peers: Peers | None = None) -> Fit:
         """Return how many tasks of the request the host could hold if nothing ran there. They are added to `peers`."""
         spec = HostSpec.of(self.agent_id, self.info)
-        result = fit(request, spec, request.room_in(spec, self.total.for_role(request.demand.role)), peers)
+        result = fit(request, spec, request.free_capacity_in(spec, self.total.for_role(request.demand.role)), peers)
         if peers is not None:
             peers.add(spec, result.count)
         return result

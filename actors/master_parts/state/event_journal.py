@@ -67,7 +67,7 @@ class EventJournal:
         self._count += 1
         position = (self._term, self._count)
         topic = TOPIC_OF[kind]
-        owner = self._make_room(topic, FrameworkId(framework_id)) if self._cluster.access.enforced else ""
+        owner = self._make_space(topic, FrameworkId(framework_id)) if self._cluster.access.enforced else ""
         about = (framework_id, task_id[:MAX_CHARS], owner)
         self.topics[topic].append(ClusterEvent(position, ctx.now_us, kind, cause[:MAX_CHARS], *where, *about))
         if kind in _ROUTINE:
@@ -77,7 +77,7 @@ class EventJournal:
             self._urgent[topic] = position
         self.write_soon(ctx, topic, (self._term, self._count - 1))
 
-    def _make_room(self, topic: str, framework_id: FrameworkId) -> str:
+    def _make_space(self, topic: str, framework_id: FrameworkId) -> str:
         """Evict a tenth of a full topic, at the cost of the team with most events. Returns the framework's."""
         if len(self.topics[topic]) == MAX_EVENTS:
             self.topics[topic] = deque(newest_events(self.topics[topic], MAX_EVENTS * 9 // 10), MAX_EVENTS)

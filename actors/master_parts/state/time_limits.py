@@ -93,7 +93,7 @@ class HostLimits(NamedTuple):
 class _Count(NamedTuple):
     """How many tasks of some needs the partitions could hold, with the hosts of that moment."""
 
-    rooms: dict[str, int]
+    fitting_counts: dict[str, int]
     hosts_version: int
 
 
@@ -111,7 +111,7 @@ class TimeLimitTable:
         self._has_changed = False
         self._matching = matching
         self._compared = 0
-        self._rooms: dict[Needs, dict[str, int]] = {}
+        self._fitting_counts: dict[Needs, dict[str, int]] = {}
         #: What has been counted for the verdicts that were postponed since the last `take_change`, and just before.
         self._unfinished: dict[FrameworkId, dict[Needs, _Count]] = {}
         self._unfinished_before: dict[FrameworkId, dict[Needs, _Count]] = {}
@@ -127,8 +127,8 @@ class TimeLimitTable:
         self._index_hosts()
         has_changed = self._has_changed
         self._has_changed = False
-        if not has_changed or len(self._rooms) > MAX_KEPT:
-            self._rooms.clear()
+        if not has_changed or len(self._fitting_counts) > MAX_KEPT:
+            self._fitting_counts.clear()
         self._unfinished_before = self._unfinished
         self._unfinished = {}
         return has_changed
@@ -139,7 +139,7 @@ class TimeLimitTable:
         if hosts != self._known_hosts:
             self._known_hosts = hosts
             self._has_changed = True
-            self._rooms.clear()
+            self._fitting_counts.clear()
             self._hosts_version += 1
             self._hosts = {}
             for agent in agents:
@@ -178,7 +178,7 @@ class TimeLimitTable:
         Raises InvalidInput for a malformed constraint."""
         self._index_hosts()
         if not named:
-            return self._judge(needs, limit_ms, self._count_rooms(needs))
+            return self._judge(needs, limit_ms, self._count_fitting_by_membership(needs))
 
         if limit_ms is None:
             limit_ms = self._default_ms(needs.role, named[0])
@@ -205,20 +205,20 @@ class TimeLimitTable:
                 self._unfinished[framework_id] = counts
                 self._has_changed = True
                 return (POSTPONED,) * len(demands)
-            counts[needs] = _Count(self._count_rooms(needs), self._hosts_version)
+            counts[needs] = _Count(self._count_fitting_by_membership(needs), self._hosts_version)
 
         if any(count.hosts_version != self._hosts_version for count in counts.values()):
             self._has_changed = True
         pairs = zip(demands, all_needs, strict=True)
-        return tuple(self._judge(needs, demand.time_limit_ms or None, counts[needs].rooms) for demand, needs in pairs)
+        return tuple(self._judge(needs, demand.time_limit_ms or None, counts[needs].fitting_counts) for demand, needs in pairs)
 
     def _refusal(self, role: str, limit_ms: int, partitions: Iterable[str]) -> str:
         strictest = self._strictest(role, partitions)
         return excess_text(limit_ms, strictest) if exceeds(limit_ms, strictest.max_ms) else ""
 
-    def _judge(self, needs: Needs, asked_ms: int | None, rooms: Mapping[str, int]) -> TimeVerdict:
+    def _judge(self, needs: Needs, asked_ms: int | None, fitting_counts: Mapping[str, int]) -> TimeVerdict:
         role = needs.role
-        suitable = [membership for membership, room in rooms.items() if room]
+        suitable = [membership for membership, fitting_count in fitting_counts.items() if fitting_count]
         if not suitable:  # it waits for a host, which may be in any partition; "" is the name of none
             limit_ms = self._default_ms(role, "") if asked_ms is None else asked_ms
             return TimeVerdict(limit_ms, self._refusal(role, limit_ms, [""]))
@@ -228,38 +228,38 @@ class TimeLimitTable:
         else:
             candidates_ms = [asked_ms]
 
-        needed = min(needs.together, sum(rooms.values()))  # a lack of hosts is not the limits' fault
+        needed = min(needs.together, sum(fitting_counts.values()))  # a lack of hosts is not the limits' fault
         closed: list[str] = []
         for limit_ms in candidates_ms:
             closed = [name for name in suitable if self._refusal(role, limit_ms, _partitions_in([name]))]
-            if sum(rooms[name] for name in suitable if name not in closed) >= max(1, needed):
+            if sum(fitting_counts[name] for name in suitable if name not in closed) >= max(1, needed):
                 return TimeVerdict(limit_ms, "", tuple(suitable), tuple(closed))
         return TimeVerdict(candidates_ms[-1], self._refusal(role, candidates_ms[-1], _partitions_in(closed)))
 
-    def _count_rooms(self, needs: Needs) -> dict[str, int]:
-        if needs in self._rooms:
-            return self._rooms[needs]
+    def _count_fitting_by_membership(self, needs: Needs) -> dict[str, int]:
+        if needs in self._fitting_counts:
+            return self._fitting_counts[needs]
 
         compared_before = self._compared
-        rooms = {membership: self._count_room(needs, hosts) for membership, hosts in self._hosts.items()}
+        fitting_counts = {membership: self._count_fitting_tasks(needs, hosts) for membership, hosts in self._hosts.items()}
         # Also the second half of a message's work is kept, or jobs with many cheap demands would take turns at being
         # postponed, and each would have the others judged again.
         if self._compared - compared_before >= MIN_KEPT_COMPARISONS or self._compared > MAX_COMPARED // 2:
-            self._rooms[needs] = rooms
-        return rooms
+            self._fitting_counts[needs] = fitting_counts
+        return fitting_counts
 
-    def _count_room(self, needs: Needs, hosts: Sequence[AgentEntry]) -> int:
+    def _count_fitting_tasks(self, needs: Needs, hosts: Sequence[AgentEntry]) -> int:
         """How many of the tasks these hosts could hold if they were empty; counted until that is enough."""
         request = Request.of(needs.demand())
         checked = request.without_conditions()
         peers = Peers(request)
-        room = 0
+        fitting_count = 0
         for host in self._matching.select(hosts, request.conditions):
             self._compared += 1
-            room += host.fit_when_empty(checked, peers).count
-            if room >= needs.together:
+            fitting_count += host.fit_when_empty(checked, peers).count
+            if fitting_count >= needs.together:
                 return needs.together
-        return room
+        return fitting_count
 
     # -- on one host ---------------------------------------------------------------------------------------------------
 

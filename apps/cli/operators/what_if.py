@@ -286,7 +286,7 @@ def _assign_roles(workload: Workload, texts: Repeated) -> None:
 
 
 def _change_shares(policy: Policy, workload: Workload, guarantee: Repeated, limit: Repeated, weight: Repeated) -> None:
-    for role, text in _split_pairs("--guarantee", guarantee).items():  # also an unused one takes room from others
+    for role, text in _split_pairs("--guarantee", guarantee).items():  # also an unused one takes capacity from others
         policy.change_quota(role, guarantees=parse_amounts("--guarantee", text))
     for role, text in _split_role_pairs("--limit", limit, workload).items():
         policy.change_quota(role, limits=parse_amounts("--limit", text))

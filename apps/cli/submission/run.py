@@ -191,7 +191,7 @@ class Foreground(InstanceScheduler):
         if self.session and not self._is_resubscribing:
             _tell("connected again")
         self._is_resubscribing = False
-        self._activity.text = "waiting for a host with room"
+        self._activity.text = "waiting for a host with free capacity"
         self.set_timer(NOTHING_FITS, NOTHING_FITS_S)
         super().on_registered(framework_id)
 
@@ -225,7 +225,7 @@ class Foreground(InstanceScheduler):
         elif name != NOTHING_FITS:
             super().on_timer(name)
         elif not self._has_launched and not self.abort and not self._waits.told:
-            _tell(f"waiting for a host with room; see: mesos-actor why {id_number(self.framework_id)}")
+            _tell(f"waiting for a host with free capacity; see: mesos-actor why {id_number(self.framework_id)}")
             self._ask_for_place()
 
     def _ask_for_place(self) -> None:

@@ -305,7 +305,7 @@ def batch_from_options(
         str | None,
         Option(
             metavar="spread|pack",
-            help="spread: use as many hosts as possible. pack: use the fullest hosts that have room. Default: pack.",
+            help="spread: use as many hosts as possible. pack: use the fullest hosts that have free capacity. Default: pack.",
             parser=choice("spread", "pack"),
         ),
     ] = None,

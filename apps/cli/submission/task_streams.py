@@ -166,7 +166,7 @@ MAX_BLOCKED_S = 0.2
 """How long one call waits for a full pipe. Meanwhile no ping is answered, and Ctrl-C has no effect."""
 
 
-def _await_room(path: str, deadline_s: float) -> int:
+def _await_space(path: str, deadline_s: float) -> int:
     """Return how many bytes one of our streams takes without blocking; 0 if it is a pipe that stays full."""
     descriptor = 1 if path == "stdout" else 2
     if not stat.S_ISFIFO(os.fstat(descriptor).st_mode):
@@ -223,14 +223,14 @@ class TaskOutput:
         deadline_s = time.monotonic() + MAX_BLOCKED_S
         while self._unwritten:
             path, data = self._unwritten[0]
-            room_bytes = _await_room(path, deadline_s)
-            if not room_bytes:
+            free_bytes = _await_space(path, deadline_s)
+            if not free_bytes:
                 return
 
             self._unwritten.popleft()
-            if len(data) > room_bytes:
-                self._unwritten.appendleft((path, data[room_bytes:]))
-            self._write_now(path, bytes(data[:room_bytes]))
+            if len(data) > free_bytes:
+                self._unwritten.appendleft((path, data[free_bytes:]))
+            self._write_now(path, bytes(data[:free_bytes]))
 
     def show_progress(self) -> None:
         """Show the progress bars that have changed since they were shown. To be called every SHOW_AGAIN_S."""

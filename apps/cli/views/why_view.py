@@ -165,7 +165,7 @@ def _job_sentences(job: ExplainedJob, is_content: bool, quota: str, fetching: in
     yield from _progress(job, is_content, fetching)
     yield from job.get("declined", ())
     if hosts := job.get("kept_on"):
-        yield f"Room is kept for the service's copies that are down, being updated or moving, on {named(hosts)}."
+        yield f"Capacity is kept for the service's copies that are down, being updated or moving, on {named(hosts)}."
     if unexplained := job.get("unexplained_hosts"):
         yield f"The hosts below are a sample; --all also looks at the other {unexplained:,}."
     if quota:

@@ -58,7 +58,7 @@ UV_DEFAULTS |= {"UV_PYTHON_DOWNLOADS": "never", "UV_PYTHON_PREFERENCE": "system"
 EVICTION_S = 86_400
 OWN_PACKAGES = "MESOS_ACTOR_OWN_PACKAGES"
 """The variable that tells a shared environment's Python where this task has installed the project's own packages."""
-_NO_ROOM = re.compile("No space left on device|[Qq]uota exceeded")
+_NO_SPACE = re.compile("No space left on device|[Qq]uota exceeded")
 
 
 class Builder(Executor):
@@ -205,7 +205,7 @@ def build(directory: Path, wanted: Environment, tell: Callable[[str], object]) -
     try:
         has_built = _build_once(directory, wanted, tell)
     except OSError as error:
-        if not _NO_ROOM.search(str(error)):
+        if not _NO_SPACE.search(str(error)):
             raise
         tell("the disk is full, so unused environments are deleted")
         evict_environments(directory.parent, is_disk_full=True)

@@ -1,7 +1,7 @@
 """Deletes environments and large values that nothing uses: for their user, and for an agent whose disk is full.
 
-A user's environments share one cache of uv, and their files are hard links into that cache. So a package takes room
-once, and frees that room only when the package has left the last environment and uv's cache.
+A user's environments share one cache of uv, and their files are hard links into that cache. So a package takes space
+once, and frees that space only when the package has left the last environment and uv's cache.
 
 A cache belongs to its user, who can put links and anything else there. So the agent deletes through a helper process,
 with that user's rights.

@@ -83,7 +83,7 @@ class ClusterExecutor(Executor):
             powers = list(executor.map(pow, range(5), range(5)))
 
     Args:
-        max_workers: The most calls that run at the same time. None: as many as the cluster has room for.
+        max_workers: The most calls that run at the same time. None: as many as the cluster has capacity for.
         initializer: Called once in each process, before its first call.
         initargs: The arguments of `initializer`.
         max_tasks_per_child: The number of calls after which a process is replaced. None: it is not.

@@ -382,20 +382,20 @@ class CallableFramework(BuiltInFramework):
             len(self.waiting) > len(lane_tasks.imminent) and len(self.launched) + lane_tasks.count() < self.max_workers
         )
 
-    def _seeks_room(self) -> bool:
+    def _seeks_capacity(self) -> bool:
         return self._needs_offers() or (
             not self._awaits_modules and any(map(self._is_replaceable, self.unreachable_tasks))
         )
 
     def _revive_if_needed(self) -> None:
-        if (self.is_suppressed or self._has_unwanted_filters) and self._seeks_room():
+        if (self.is_suppressed or self._has_unwanted_filters) and self._seeks_capacity():
             self.is_suppressed = False
             self._has_unwanted_filters = False
             self.revive()
 
     def _suppress_if_idle(self) -> None:
         """Suppress offers while no call is queued, so that other frameworks get them."""
-        if self.is_suppressed or not self.connected or self._seeks_room():
+        if self.is_suppressed or not self.connected or self._seeks_capacity():
             return
         if self._is_in_pipeline():
             self._has_unwanted_filters = True
@@ -437,7 +437,7 @@ class CallableFramework(BuiltInFramework):
         `others` are filled next."""
         tasks: list[Task] = []
         free = offer.resources
-        room = MAX_TASKS_BYTES
+        free_bytes = MAX_TASKS_BYTES
         self.cut_short = False
         while True:
             self._replace_unreachable(offer.agent_id, free)
@@ -446,7 +446,7 @@ class CallableFramework(BuiltInFramework):
                 break
             call = self.values.choose_call(offer.agent_id, others)
             if call is None:
-                self.cut_short = True  # in case the others have no room after all
+                self.cut_short = True  # in case the others have no free capacity after all
                 break
             is_copy = call.content.is_copy
             worker, rest = self.workers.with_free_slot(offer.agent_id, free, is_copy)
@@ -458,7 +458,7 @@ class CallableFramework(BuiltInFramework):
                 continue
             data = self.values.data_of(call)
             size = task_bytes(executor_task(call.next_id(), worker.info, share, data))
-            if tasks and (size > room or len(tasks) >= MAX_TASKS_PER_ACCEPT):
+            if tasks and (size > free_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT):
                 self.cut_short = True
                 break
             if self.lane_tasks.can_serve(worker, call):
@@ -470,7 +470,7 @@ class CallableFramework(BuiltInFramework):
             else:
                 continue
             free = rest - share
-            room = room - size
+            free_bytes = free_bytes - size
             self.workers.occupy(worker, task_id)
             task = executor_task(task_id, worker.info, share, data)
             tasks.append(msgspec.structs.replace(task, max_completion_ms=self.limit_ms, kill_grace_ms=self.grace_ms))
@@ -549,7 +549,7 @@ class CallableFramework(BuiltInFramework):
         return call.lost - call.evictions < self.retries
 
     def _replace_unreachable(self, agent_id: AgentId, free: Resources) -> None:
-        """Queue the calls of one replaceable task again, if `free` has room for a call. Without room they wait on,
+        """Queue the calls of one replaceable task again, if `free` has capacity for a call. Without free capacity they wait on,
         since their host may yet return with the results."""
         elsewhere = (task_id for task_id, status in self.unreachable_tasks.items() if status.agent_id != agent_id)
         task_id = next(filter(self._is_replaceable, elsewhere), None)

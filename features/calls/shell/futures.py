@@ -381,7 +381,7 @@ class Calls:
     def __init__(self, max_pending: int, log: Log) -> None:
         self._log = log
         self.framework: CallableFramework
-        self._room = _Capacity(max_pending)
+        self._capacity = _Capacity(max_pending)
         #: Reentrant, because the garbage collector may call `close` at any point in any thread.
         self._lock = threading.RLock()
         self._numbers = itertools.count()
@@ -422,8 +422,8 @@ class Calls:
         parts = content.parcel.manifest.stream + content.parcel.manifest.buffers  # the user holds the handles anyway
         own_bytes = content.size_bytes
         if not (
-            self._room.reserve(own_bytes, parts, wait=False)
-            or self._room.reserve(own_bytes, parts, wait=not self._blocks_other_calls())
+            self._capacity.reserve(own_bytes, parts, wait=False)
+            or self._capacity.reserve(own_bytes, parts, wait=not self._blocks_other_calls())
         ):
             raise RuntimeError("too many calls are unfinished, and a done-callback cannot wait for them")
         future: CallFuture[Any] = CallFuture()
@@ -442,7 +442,7 @@ class Calls:
                 self._futures[number] = future
                 future._owner = (self, number)
         except BaseException:
-            self._room.leave(own_bytes, parts)
+            self._capacity.leave(own_bytes, parts)
             raise
         future.add_done_callback(partial(self._forget, number, own_bytes, parts))
         if content.inputs:
@@ -503,7 +503,7 @@ class Calls:
         with self._lock:
             if self._futures.pop(number, None) is not None and cancelled:
                 future.set_running_or_notify_cancel()  # notifies wait() and as_completed() at once
-        self._room.leave(own_bytes, parts)
+        self._capacity.leave(own_bytes, parts)
         if cancelled:
             with contextlib.suppress(LocalError):  # the run is over or busy; `claim` also refuses a cancelled call
                 self.framework.post(Cancelled(number))

@@ -61,7 +61,7 @@ class _PartWriter:
         self._unmeasured_bytes += part.size_bytes
         if environment.HOME_QUOTA_BYTES in os.environ and self._unmeasured_bytes >= MEASURE_EVERY_BYTES:
             self._unmeasured_bytes = 0
-            space_bytes = self._store.room_bytes(self.parts)
+            space_bytes = self._store.free_bytes(self.parts)
             if size_of(self.parts) > space_bytes:
                 raise OSError(no_space_text(size_of(self.parts), space_bytes, self._store))
 

@@ -115,15 +115,15 @@ class HostStore:
         if self._directory is not None:
             _unlink(self._directory / name)
 
-    def room_bytes(self, parts: list[Part]) -> int:
-        room_bytes = self._measure_room(parts)
-        if room_bytes >= size_of(parts):
-            return room_bytes
+    def free_bytes(self, parts: list[Part]) -> int:
+        free_bytes = self._measure_space(parts)
+        if free_bytes >= size_of(parts):
+            return free_bytes
         self.sweep()
         self._measured_s = -math.inf
-        return self._measure_room(parts)
+        return self._measure_space(parts)
 
-    def _measure_room(self, parts: list[Part]) -> int:
+    def _measure_space(self, parts: list[Part]) -> int:
         shared = self._own().parent
         wanted = {name for part in parts for name in (part.digest.hex(), unfinished_name(part))}
         free_bytes = shutil.disk_usage(shared).free
@@ -252,7 +252,7 @@ class MemoryStore:
         self.contents.pop(part, None)
         self._finished.discard(part)
 
-    def room_bytes(self, parts: list[Part]) -> int:
+    def free_bytes(self, parts: list[Part]) -> int:
         return sys.maxsize
 
     def place(self) -> Place | None:

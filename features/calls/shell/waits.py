@@ -18,17 +18,17 @@ POOLS = "pools"
 POOLS_LOOK_S = 1.0
 BACKLOG = "backlog"
 BACKLOG_S = 15.0
-"""Calls that queue behind running ones for this long ask for more room. A short burst must not preempt anything."""
+"""Calls that queue behind running ones for this long ask for more capacity. A short burst must not preempt anything."""
 ANY_NUMBER = 1_000_000
 MAX_ASKED_CONSTRAINTS = 25
-"""A query has room for only so many."""
+"""A query has space for only so many."""
 FIRST_LOOK_S = 4.0
 NEXT_LOOK_S = 30.0
 """Interval between checks after the first. The reason is reported again only if it changes."""
 
 
 class CallWaits:
-    """Finds out why the calls of `framework` wait, and asks for room for them. A call needs `share`, and a new worker
+    """Finds out why the calls of `framework` wait, and asks for capacity for them. A call needs `share`, and a new worker
     `overhead`. `tell` reports the reason."""
 
     def __init__(
@@ -91,11 +91,11 @@ class CallWaits:
             self._framework.query("pools/list", {}, POOLS)
 
     def declare_demand(self, count: int) -> None:
-        """Ask for room for so many further calls with new workers: elastic work yields, and pools start hosts."""
+        """Ask for capacity for so many further calls with new workers: elastic work yields, and pools start hosts."""
         if not (self._waiting or self._has_backlog):
             return
 
-        # A call in a worker that exists needs less. Without the spare demand, no such room would be offered.
+        # A call in a worker that exists needs less. Without the spare demand, no such capacity would be offered.
         role = Role(self._framework.roles[0])
         with_worker = self._overhead + self.share
         demands = (
@@ -136,7 +136,7 @@ class CallWaits:
             self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor hosts")
         elif self.is_nested:
             self._report(
-                "all hosts are in use, and a call or task that waits for calls keeps its resources; leave room with "
+                "all hosts are in use, and a call or task that waits for calls keeps its resources; leave capacity free with "
                 "smaller `max_workers` or `cpus` for the outer calls"
             )
         else:

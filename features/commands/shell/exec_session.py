@@ -123,7 +123,7 @@ class SessionStreams:
         is_bulk = False
         with contextlib.closing(Pipeline[ReadExec](self._client, MAX_READS)) as reads:
             while True:
-                while is_bulk and reads.has_room(flow):
+                while is_bulk and reads.has_space(flow):
                     read = ReadExec(new_id(), self._name, offset_bytes, flow.piece_bytes, next(numbers), may_wait=False)
                     reads.send(self._agent, flow, read, read.max_bytes)
                 if not reads:
@@ -149,7 +149,7 @@ class SessionStreams:
         async def send_writes() -> None:
             offset_bytes = 0
             while True:
-                while not writes.has_room(flow):
+                while not writes.has_space(flow):
                     has_answer.clear()
                     await has_answer.wait()
                 data = await read(min(flow.piece_bytes, CHUNK_BYTES if self._is_step else BATCH_BYTES))

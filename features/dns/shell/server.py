@@ -145,8 +145,8 @@ class _Server(asyncio.DatagramProtocol):
         self._udp = cast(Any, transport)  # the selector's datagram transport also has flow control
 
     def datagram_received(self, data: bytes, addr: Any) -> None:
-        has_room = len(self._pending) < MAX_PENDING and self._udp.get_write_buffer_size() < MAX_UNSENT_BYTES
-        if has_room and len(data) <= MAX_QUERY_BYTES:
+        is_below_limit = len(self._pending) < MAX_PENDING and self._udp.get_write_buffer_size() < MAX_UNSENT_BYTES
+        if is_below_limit and len(data) <= MAX_QUERY_BYTES:
             task = asyncio.create_task(self._reply(data, addr))
             self._pending.add(task)
             task.add_done_callback(self._pending.discard)

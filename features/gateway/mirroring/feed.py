@@ -76,7 +76,7 @@ class Feed:
         if not needs_mirror or not self.is_current:
             self._serve(ctx, request)
             return
-        if not self.barrier.has_room_for(request):
+        if not self.barrier.has_space_for(request):
             answer(ctx, request, 503, "Too many of your requests wait for the leading master; try again later")
             return
 

@@ -40,7 +40,7 @@ class ReadBarrier:
     def __len__(self) -> int:
         return len(self._held)
 
-    def has_room_for(self, request: HttpRequest) -> bool:
+    def has_space_for(self, request: HttpRequest) -> bool:
         return self._used_bytes[request.principal] + _size_bytes(request) <= MAX_BYTES_PER_PRINCIPAL
 
     def hold(self, request: HttpRequest, now_us: int) -> None:

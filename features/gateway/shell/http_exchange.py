@@ -108,7 +108,7 @@ class Exchange:
         self.wake()
 
     def call_when_drained(self, callback: Callable[[], None]) -> None:
-        """Call back once, when the connection has room for more of the streamed response."""
+        """Call back once, when the connection has space for more of the streamed response."""
         self._on_drained = callback
         self.wake()
 

@@ -61,7 +61,7 @@ class FileDatabase:
     def connect(self, reading: bool) -> sqlite3.Connection:
         if reading not in self._connections:
             if not reading:
-                self.check_room()
+                self.check_space()
                 self._directory.mkdir(mode=0o700, exist_ok=True)
             db = sqlite3.connect(self._directory / self._file, isolation_level=None, check_same_thread=False)
             try:
@@ -78,7 +78,7 @@ class FileDatabase:
     def _is_overdue(self) -> bool:
         return self._is_closed or self._is_interrupted or time.monotonic() > self._deadline_s
 
-    def check_room(self) -> None:
+    def check_space(self) -> None:
         disk = os.statvfs(self._directory.parent)
         free_bytes = disk.f_bavail * disk.f_frsize
         size_bytes = disk.f_blocks * disk.f_frsize

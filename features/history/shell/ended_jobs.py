@@ -40,7 +40,7 @@ def find_jobs(db: sqlite3.Connection, request: FindJobs) -> JobsFound:
     newest = f"SELECT framework_id FROM frameworks WHERE position IN ({positions}) ORDER BY ended_us DESC, 1 DESC"
     (ids,) = db.execute(f"SELECT json_group_array(framework_id) FROM ({newest})", _values(request)).fetchone()
 
-    # A record may be large, so each is read only when the page has room for it.
+    # A record may be large, so each is read only when the page has space for it.
     columns = ", ".join(FRAMEWORKS.columns)
     rows = db.execute(f"SELECT {columns} FROM json_each(?) CROSS JOIN frameworks ON framework_id = value", (ids,))
     stored = (to_record(FrameworkHistory(*row), with_log=request.with_logs) for row in rows)

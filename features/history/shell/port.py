@@ -78,8 +78,8 @@ class Database(Protocol):
         """Return the connection for queries, or the one for everything else. Called only in `work`."""
         ...
 
-    def check_room(self) -> None:
-        """Raise OSError if the disk has no room for more rows. Called only in `work`."""
+    def check_space(self) -> None:
+        """Raise OSError if the disk has no space for more rows. Called only in `work`."""
 
     def run(self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
         """Call `work`, which does not raise, after earlier work with the same `reading`; then `then` on the loop."""
@@ -280,7 +280,7 @@ class HistoryPort:
 
         def work() -> int:
             before = store.position
-            self._database.check_room()
+            self._database.check_space()
             if jobs is not None:
                 requests.append(StoreHistory(AgentId(""), jobs.number, _new_rows(store, jobs)))
             store.merge([request.rows for request in requests])
@@ -413,7 +413,7 @@ class HistoryPort:
         cursor = ReplicationCursor(page.store, page.position)
 
         def work() -> bool:
-            self._database.check_room()
+            self._database.check_space()
             store.merge([page.rows], peer.name, cursor)
             return True
 

@@ -82,7 +82,7 @@ async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exa
             with activity(f"copying {source}") as shown:
                 await _Copy(sandbox, Progress(shown, source)).run(source, target)
     except OSError as error:
-        advice = "; make room, and repeat the command to go on" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
+        advice = "; make space, and repeat the command to go on" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
         raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}{advice}") from None
     return target
 
@@ -448,6 +448,6 @@ class _Copy:
         self._again[file.path] = file
 
 
-def _fits(file: _File, room_bytes: int) -> bool:
+def _fits(file: _File, free_bytes: int) -> bool:
     """Whether a file can be one of `ReadFile.others`."""
-    return not file.kept_bytes and file.entry.size_bytes <= room_bytes and len(file.path) <= MAX_ID_CHARS
+    return not file.kept_bytes and file.entry.size_bytes <= free_bytes and len(file.path) <= MAX_ID_CHARS

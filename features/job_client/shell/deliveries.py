@@ -49,11 +49,11 @@ class Deliveries:
             fingerprint = _fingerprint(path)
             self._known.setdefault(short_digest(origin), set()).add(fingerprint)
             if is_first:
-                self._make_room()
+                self._make_space()
             with self._path.open("a") as file:
                 file.write(f"{short_digest(origin)} {fingerprint}\n")
 
-    def _make_room(self) -> None:
+    def _make_space(self) -> None:
         self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         jobs = list(self._path.parent.iterdir())
         if len(jobs) >= MAX_JOBS:

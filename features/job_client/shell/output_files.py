@@ -552,10 +552,10 @@ class _Fetcher:
                     return True
         return False
 
-    async def _has_content(self, path: Path, part: AttemptOutput, room: Path | None) -> bool:
-        """Compare a file with a copy that is made in `room`, or else among the temporary files. Raises MesosActorError
+    async def _has_content(self, path: Path, part: AttemptOutput, scratch_directory: Path | None) -> bool:
+        """Compare a file with a copy that is made in `scratch_directory`, or else among the temporary files. Raises MesosActorError
         if it cannot be compared."""
-        with _writing(), TemporaryDirectory(prefix=".", dir=room) as folder:
+        with _writing(), TemporaryDirectory(prefix=".", dir=scratch_directory) as folder:
             fetched = Path(folder, "fetched")
             await _fetch_file(self._client, part, fetched, Path(folder), self._silent_agents)
             is_equal = _contains(path, fetched)

@@ -101,7 +101,7 @@ def why_blocked(row: Mapping[str, Any]) -> str:
         return (
             f"{version} waits for a host that can take one more copy; "
             f"see: mesos-actor why {id_number(row['framework_id'])}. "
-            "Where there is no room beside the running copies, set update.order to 'stop-first'"
+            "Where there is no free capacity beside the running copies, set update.order to 'stop-first'"
         )
     if bound := next((copy for copy in row["copies"] if copy.get("waits_for")), None):
         return f"{row['name']}: copy {bound['index']} waits: {bound['waits_for']}; see: mesos-actor volume list"
@@ -145,7 +145,7 @@ def _fail_if_given_up(name: str, row: Mapping[str, Any], problem: str) -> None:
 
 
 def _is_up_to_date(row: Mapping[str, Any]) -> bool:
-    """A service that scales by itself may always want more copies than find room."""
+    """A service that scales by itself may always want more copies than find capacity."""
     update = row["update"]
     healthy = update["healthy"]
     table = row["spec"].get("scale")

@@ -1,4 +1,4 @@
-"""The scheduler of a batch with services: submits them, and asks for room for their minimum together with its task.
+"""The scheduler of a batch with services: submits them, and asks for capacity for their minimum together with its task.
 
 The master does the rest (hosting/parents.py). An operation id names each service, so none is created twice.
 """

@@ -197,7 +197,7 @@ class Engine(BuiltInFramework):
                 self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
             return
 
-        if group.away:  # there is room for the ranks that are away, so the gang starts over
+        if group.away:  # there is capacity for the ranks that are away, so the gang starts over
             self._give_up_away(group, next(iter(group.away)))
             self._launch(offers)
             return
@@ -304,7 +304,7 @@ class Engine(BuiltInFramework):
         self._declared = None  # the demand has shrunk
         group = self.state.group_of(task_id)
         is_first_back = group.spec.gang and group.running == len(group.away) + 1
-        if is_first_back and group.away:  # from now on this rank holds its room, and the other hosts may follow
+        if is_first_back and group.away:  # from now on this rank holds its capacity, and the other hosts may follow
             for status in group.away.values():
                 self.set_timer(PATIENCE + status.task_id, LATE_RANKS_S)
 

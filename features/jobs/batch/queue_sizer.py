@@ -77,8 +77,8 @@ class QueueSizer:
         """Like `size`, for tasks that depend on one another. No other slot could take a share of those."""
         if not self._are_tasks_short(slots + self._busy_slots):
             return 0
-        room = (MAX_BEYOND_SLOTS - self.beyond_slots) // max(1, slots)
-        return max(0, min(offer.max_queued, int(QUEUE_S / self._task_s) - 1, room))
+        allowed_count = (MAX_BEYOND_SLOTS - self.beyond_slots) // max(1, slots)
+        return max(0, min(offer.max_queued, int(QUEUE_S / self._task_s) - 1, allowed_count))
 
     def _are_tasks_short(self, all_slots: int) -> bool:
         return self._task_s < max(SHORT_TASK_S, all_slots / BUSY_TASKS_PER_S)

@@ -9,7 +9,7 @@ agent starts it only after that has finished. If it is dropped, it is `waiting` 
 
 An attempt whose host is unreachable is **away**. It stays the instance's attempt, and its record does not change, so
 the host can return with it, or with its end. Meanwhile the instance is also `ready`, and the attempt counts as lost
-only when the next one is launched. A gang is given up when there is room for the ranks that are away. If no attempt can
+only when the next one is launched. A gang is given up when there is capacity for the ranks that are away. If no attempt can
 follow, or other ranks run on in vain, the engine waits only for `Status.patience_ms`.
 """
 
@@ -134,7 +134,7 @@ class BatchState(BatchOrder):
         #: Those of its tasks that travel as ranges.
         self._arrays: list[Launch] = []
         #: What is left of the message that `place` fills.
-        self._room_bytes = 0
+        self._free_bytes = 0
         #: Whether a hold or a start time keeps the batch from launching; the scheduler sets it.
         self.is_paused = False
         #: The scheduler sets it before it places tasks.
@@ -237,7 +237,7 @@ class BatchState(BatchOrder):
         """Return the tasks to launch on this offer, and mark them launched. Each queue gets at most its share; without
         `shares`, as much as fits. All tasks fit in one message."""
         self._arrays = []
-        self._room_bytes = MAX_TASKS_BYTES
+        self._free_bytes = MAX_TASKS_BYTES
         self.cut_short = self.pending.has_unserved()
 
         tasks: list[Task] = []
@@ -270,13 +270,13 @@ class BatchState(BatchOrder):
             self.sites.note(offer)
 
         before = len(tasks)
-        has_room = self._fill_slots(queue, offer, bundles, tasks)
+        has_capacity = self._fill_slots(queue, offer, bundles, tasks)
 
         # The sizer comes first, since it tells how many of the tasks count towards `max_running`.
         if head.sizer is not None and len(tasks) > before:
             head.sizer.launched(tasks[before:])
         self.pending.update(head)
-        return has_room
+        return has_capacity
 
     def _fill_slots(self, queue: PendingQueue, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
         """Short tasks wait at the agent: as an array if they can, and otherwise each behind another."""
@@ -326,10 +326,10 @@ class BatchState(BatchOrder):
         return True
 
     def _add_to_message(self, tasks: list[Task], task: Task, size_bytes: int) -> bool:
-        """Returns False if there is no room for the task."""
-        if size_bytes > self._room_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
+        """Returns False if there is no space for the task."""
+        if size_bytes > self._free_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
             return False
-        self._room_bytes -= size_bytes
+        self._free_bytes -= size_bytes
         tasks.append(task)
         return True
 
@@ -360,9 +360,9 @@ class BatchState(BatchOrder):
             template = replace(template, command=command)
 
             extra_bytes = task_bytes(template) - task_bytes(slots[-1])
-            if extra_bytes > self._room_bytes:
+            if extra_bytes > self._free_bytes:
                 return []
-            self._room_bytes -= extra_bytes
+            self._free_bytes -= extra_bytes
         self._arrays.append(Launch((*slots[-MAX_SLOTS:-1], template), queued_indexes=arrays.ranges_of(indexes)))
 
         record = InstanceRecord("launched", attempt=0, failures=0, agent_id=offer.agent_id)
@@ -556,7 +556,7 @@ class BatchState(BatchOrder):
         if (group.given_up or not group.opened) and not group.running:
             heappush(self.unsettled, group.rank)
         if group.ready and group.spec.max_running:
-            self.returned += 1  # there is room for another one
+            self.returned += 1  # another one may start
             self.pending.update(group)
 
     def describe(self, status: Status) -> str:
@@ -744,7 +744,7 @@ class BatchState(BatchOrder):
 
     def is_waiting_costly(self, group: BatchGroup, index: int) -> bool:
         """Whether the wait for an attempt that is away must have an end: nothing will replace the attempt, or the other
-        ranks of its gang hold their room in vain."""
+        ranks of its gang hold their capacity in vain."""
         has_idle_ranks = group.spec.gang and group.running > len(group.away)
         return has_idle_ranks or not self.is_replaceable(group, index, group.away[index])
 

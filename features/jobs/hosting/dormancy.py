@@ -72,7 +72,7 @@ class DormantJobs:
             return
 
         self._processes.add(ctx, framework)
-        # A batch must not lose its turn to the jobs behind it, nor a service the rooms of its copies that are down.
+        # A batch must not lose its turn to the jobs behind it, nor a service the capacity of its copies that are down.
         if is_batch(job) or job.properties.has_copies:
             self._term.offers.await_demand(ctx, framework)
 

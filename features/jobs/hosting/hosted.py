@@ -121,7 +121,7 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         faults.append(Fault("held-back", text=_cut(state.held_back)))
     refused = service.refused_versions.paused(now_us)
     is_refused = any(copy.failures and not copy.task_id and copy.version in refused for copy in state.watched())
-    if pending and not is_refused:  # more room would not help it
+    if pending and not is_refused:  # more capacity would not help it
         faults.append(Fault("unplaced", sum(group.count for group in pending)))
     faults += _copy_faults(state, refused, now_us)
     if service.autoscaler.error:
@@ -166,7 +166,7 @@ def _copy_faults(state: ServiceState, refused: Container[int], now_us: int) -> I
         text = ""
         if any(copy.room is not None and copy.room.is_given_up for copy in failing):
             text = (
-                "after ten minutes of failures, the copy has given up its room, and now waits its turn like a new "
+                "after ten minutes of failures, the copy has given up its capacity, and now waits its turn like a new "
                 "service"
             )
         yield Fault("failing", len(failing), failing[0].failed_task or state.last_task_id(failing[0]), text)

@@ -3,7 +3,7 @@
 - A job is cancelled when its parent has ended.
 - A driver's workers get offers only together with the driver (scheduling/offers/workers.py), or while it runs. They
   are killed when it does not, so its next attempt has new ones.
-- A driver whose host is unreachable may still run. Like the ranks of a gang, its workers run on until there is room
+- A driver whose host is unreachable may still run. Like the ranks of a gang, its workers run on until there is capacity
   for a whole new attempt beside them, and at most for the outage window.
 """
 
@@ -77,7 +77,7 @@ class Parents:
             self._driver_agents[driver.framework_id] = agents
 
         for job in state.frameworks[driver.framework_id].jobs.values():
-            # Its task may be on an agent that has not reported to this leader, unless it asks for room again.
+            # Its task may be on an agent that has not reported to this leader, unless it asks for capacity again.
             has_ended = not job.holds and (job in state.waiting or not self._cluster.not_reregistered)
             if is_running:
                 job.fits_beside_workers = False

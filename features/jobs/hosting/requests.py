@@ -111,7 +111,7 @@ class Jobs:
             return "unauthorized", problem
 
         for_batch = KINDS[message.kind].runs_to_completion
-        problem = self.frameworks.room_error(subject, request.principal, message.operation_id, for_batch=for_batch)
+        problem = self.frameworks.space_error(subject, request.principal, message.operation_id, for_batch=for_batch)
         if problem:
             return "full", problem
         if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:

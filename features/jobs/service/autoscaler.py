@@ -5,10 +5,10 @@
 - It goes down to the most that any reading has needed within `down_after`.
 - A reading that lacks some tasks is a lower bound: it can add copies, but remove none.
 - A time without complete readings counts as if all copies had been needed. So a restart needs no stored window.
-- A service that has filled all room could never be updated. It has one copy fewer than fit, until the update is over.
+- A service that has filled all capacity could never be updated. It has one copy fewer than fit, until the update is over.
 - A service whose successor is preempted holds more than its share, and gives up a copy.
   At its minimum the service cannot do that, so its next successor does not yield (desired.py: `firm_tasks`).
-- Room for an update is made even if the reading has failed, since the update may be what mends the metric.
+- Capacity for an update is freed even if the reading has failed, since the update may be what mends the metric.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ GAP_INTERVALS = 3
 LOAD_STEPS = 10
 """Loads are compared in so many steps of `per_copy`, so that noise does not undo the spread over hosts."""
 STARVED_US = 10_000_000
-"""An update that has launched no replacement for this long, while copies wait for a host, lacks room."""
+"""An update that has launched no replacement for this long, while copies wait for a host, lacks capacity."""
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -89,7 +89,7 @@ class Autoscaler:
         self.error = reading.error
         step_milli = self._per_copy_milli(table) / LOAD_STEPS
         self._state.loads = {task_id: math.ceil(load / step_milli) for task_id, load in reading.loads_milli.items()}
-        self._make_room_for_update(table, now_us)
+        self._free_capacity_for_update(table, now_us)
         if reading.value_milli is None:
             return
 
@@ -112,7 +112,7 @@ class Autoscaler:
             self._decision = ScaleDecision(now_us, present, wanted, reading.value_milli)
             self._persist(DECISION, msgspec.msgpack.encode(self._decision))
 
-    def _make_room_for_update(self, table: ScaleTable, now_us: int) -> None:
+    def _free_capacity_for_update(self, table: ScaleTable, now_us: int) -> None:
         state = self._state
         if not self._is_update_stalled():
             self._stalled_since_us = None
@@ -123,14 +123,14 @@ class Autoscaler:
             self._ceiling = None
             self._empty_at_ceiling = 0
             return
-        if any(state.copies[index].ending for index in state.surplus):  # their room is not free yet
+        if any(state.copies[index].ending for index in state.surplus):  # their capacity is not free yet
             return
 
         empty_count = len(state.empty_slots(now_us))
         preempted = state.preempted_successors()
         is_starved = self._stalled_since_us is not None and now_us - self._stalled_since_us >= STARVED_US
-        lacks_room = is_starved and empty_count > self._empty_at_ceiling
-        if not (lacks_room or preempted):
+        lacks_capacity = is_starved and empty_count > self._empty_at_ceiling
+        if not (lacks_capacity or preempted):
             return
 
         placed = state.spec.instances - empty_count - sum(successor.is_alone for successor in preempted)
@@ -160,7 +160,7 @@ class Autoscaler:
         return trial.since_us > 0 and not trial.failures
 
     def _count_waiting_canaries(self) -> int:
-        """Canaries hold their rooms until they are promoted, so they cannot use one room in turn."""
+        """Canaries hold their capacity until they are promoted, so they cannot use the same capacity in turn."""
         if not self._state.trial.needs_promotion:
             return 0
         return sum(not (successor.task_id or successor.is_alone) for successor in self._state.successors())

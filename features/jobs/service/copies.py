@@ -45,7 +45,7 @@ GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
 OWN_FAULT = frozenset({TaskState.FAILED, TaskState.FINISHED, TaskState.ERROR})
 """States that count as the copy's own failure, including FINISHED: a service's task must not exit."""
 MAX_FAILING_US = 10 * 60 * 1_000_000
-"""A copy that keeps failing gives up its room at its first failure after this time."""
+"""A copy that keeps failing gives up its capacity at its first failure after this time."""
 
 
 def is_own_fault(status: Status) -> bool:
@@ -87,10 +87,10 @@ class Successor(msgspec.Struct, array_like=True):
 
 
 class OwnRoom(msgspec.Struct, array_like=True):
-    """What a slot has earned by having run: its next task goes before the queue, in the room of its last one."""
+    """What a slot has earned by having run: its next task goes before the queue, in the capacity of its last one."""
 
     agent_id: AgentId = AgentId("")
-    """Where the room is; empty if the cluster has taken it away."""
+    """Where the capacity is; empty if the cluster has taken it away."""
     ports: tuple[int, ...] = ()
     failing_since_us: int = 0
     """The first of the slot's consecutive failures; 0 if its last task did not fail."""
@@ -102,7 +102,7 @@ class OwnRoom(msgspec.Struct, array_like=True):
 
 
 class Growth(msgspec.Struct, array_like=True, frozen=True):
-    """Further room that is kept for a slot's next task, if that has this version (growth.py)."""
+    """Further capacity that is kept for a slot's next task, if that has this version (growth.py)."""
 
     version: int
     agent_id: AgentId
@@ -433,14 +433,14 @@ class ServiceCopies:
         return self.earned_size(copy).without(copy.last_size)
 
     def growth_of(self, copy: Copy) -> Growth | None:
-        """The slot's `growth`, while an update still needs that room."""
+        """The slot's `growth`, while an update still needs that capacity."""
         growth = copy.growth
         if growth is None or growth.version != self.version or self.trial.stopped or copy.index not in self.behind:
             return None
         return growth if copy.agent_id in ("", growth.agent_id) else None
 
     def set_growth(self, copy: Copy, growth: Growth) -> None:
-        """Keep room that was offered for the slot's next task."""
+        """Keep capacity that was offered for the slot's next task."""
         copy.growth = growth
         self._persist(copy)
 
@@ -612,35 +612,35 @@ class ServiceCopies:
         """The back-off after this many consecutive failures, in microseconds."""
         return Backoff(self.backoff_us, self.backoff_max_us, failures).wait
 
-    def _keep_room(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
-        """Give the slot the room of its task that has ended."""
+    def _keep_capacity(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
+        """Give the slot the capacity of its task that has ended."""
         has_run = _has_run(status)
         if copy.room is None and not has_run:
             return
 
-        room = copy.room or OwnRoom()
-        room.was_drained = holder.agent_id in self.draining or status.killed_by == DRAIN
-        if room.was_drained or status.killed_by == PREEMPTION:
-            if room.agent_id == holder.agent_id:  # on another host, it is the room to which the copy is moving
-                room.agent_id = AgentId("")
+        capacity = copy.room or OwnRoom()
+        capacity.was_drained = holder.agent_id in self.draining or status.killed_by == DRAIN
+        if capacity.was_drained or status.killed_by == PREEMPTION:
+            if capacity.agent_id == holder.agent_id:  # on another host, it is the capacity to which the copy is moving
+                capacity.agent_id = AgentId("")
         else:
-            room.agent_id = holder.agent_id
-            room.ports = holder.ports
-            room.ended_task = holder.task_id
+            capacity.agent_id = holder.agent_id
+            capacity.ports = holder.ports
+            capacity.ended_task = holder.task_id
 
         is_failure = is_own_fault(status) and not (holder is copy and copy.ending)
         was_stable = 0 < holder.running_since_us < now_us - self.backoff_max_us
         if not is_failure:
-            room.failing_since_us = 0
-        elif was_stable or not room.failing_since_us:
-            room.failing_since_us = now_us
-        room.is_given_up = is_failure and now_us - room.failing_since_us >= MAX_FAILING_US
-        copy.room = room
+            capacity.failing_since_us = 0
+        elif was_stable or not capacity.failing_since_us:
+            capacity.failing_since_us = now_us
+        capacity.is_given_up = is_failure and now_us - capacity.failing_since_us >= MAX_FAILING_US
+        copy.room = capacity
 
     def _task_ended(self, copy: Copy, status: Status, now_us: int) -> None:
         """Empty the slot, and decide when it may be refilled."""
         earlier_failures = self.failures(copy, now_us)
-        self._keep_room(copy, copy, status, now_us)
+        self._keep_capacity(copy, copy, status, now_us)
         copy.failures = 0
         copy.not_before_us = 0
         if is_own_fault(status) and not copy.ending:

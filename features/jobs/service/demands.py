@@ -1,8 +1,8 @@
-"""What a service asks of the master: offers for its missing copies, and the rooms of those that are down. Pure.
+"""What a service asks of the master: offers for its missing copies, and the capacity of those that are down. Pure.
 
-A copy that has run owns its room (copies.py: `OwnRoom`), and its next task is a **replacement**, which goes before the
+A copy that has run owns its capacity (copies.py: `OwnRoom`), and its next task is a **replacement**, which goes before the
 queue. So does the successor of a running copy. A new or added copy waits its turn. A service that scales by itself has
-these rights only for its minimum, since its further copies take what room there is.
+these rights only for its minimum, since its further copies take what capacity there is.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ MAX_IGNORED_TASKS = 100
 
 
 class ServiceDemands:
-    """The demands and kept rooms of one moment. `homes` are the agents of the copies' volumes, and `mount_homes` those
+    """The demands and kept capacity of one moment. `homes` are the agents of the copies' volumes, and `mount_homes` those
     of the volumes in `mounts`."""
 
     def __init__(self, state: MovableService, homes: Mapping[int, AgentId], mount_homes: Mapping[str, AgentId]) -> None:
@@ -45,7 +45,7 @@ class ServiceDemands:
         state = self._state
         empty = [copy for copy in self._watched if not copy.task_id]
         owed = [copy for copy in empty if copy.room is not None and not (copy.room.is_given_up or copy.given_up)]
-        owed = [copy for copy in owed if not copy.lost_volumes]  # the job that restores them may need the room
+        owed = [copy for copy in owed if not copy.lost_volumes]  # the job that restores them may need the capacity
 
         emptied_for_update = [copy for copy in owed if copy.successor is not None and copy.successor.is_alone]
         owed = [copy for copy in owed if copy.successor is None or not copy.successor.is_alone]
@@ -56,29 +56,29 @@ class ServiceDemands:
         waiting = [copy for copy in emptied_for_update if copy.successor is not None and not copy.successor.task_id]
         return {copy.index: copy for copy in (*waiting, *owed)}
 
-    def kept_rooms(self, missing: Sequence[Missing]) -> list[KeptRoom]:
-        """Return the rooms that the master is to keep. Those of the `missing` copies are due."""
+    def kept_capacity(self, missing: Sequence[Missing]) -> list[KeptRoom]:
+        """Return the capacity that the master is to keep. That of the `missing` copies is due."""
         state = self._state
         moving = []
-        if state.draining:  # a copy that has found room elsewhere keeps that room while it stops
+        if state.draining:  # a copy that has found capacity elsewhere keeps that capacity while it stops
             stopping = (copy for copy in state.slots() if copy.agent_id in state.draining and copy.room is not None)
-            moving = [copy for copy in stopping if copy.task_id == state.has_room or copy.ending]
+            moving = [copy for copy in stopping if copy.task_id == state.task_with_capacity or copy.ending]
 
         due = {copy.index for group in missing for copy in group.copies if not copy.task_id}
-        rooms = []
+        capacities = []
         for copy in (*self._owners.values(), *moving):
-            room = copy.room
-            if room is not None and room.agent_id and room.agent_id not in state.draining:
-                resources = state.earned_size(copy) + port_resources(room.ports)
-                rooms.append(KeptRoom(room.agent_id, resources, copy.index in due, room.ended_task))
+            capacity = copy.room
+            if capacity is not None and capacity.agent_id and capacity.agent_id not in state.draining:
+                resources = state.earned_size(copy) + port_resources(capacity.ports)
+                capacities.append(KeptRoom(capacity.agent_id, resources, copy.index in due, capacity.ended_task))
 
         for copy in state.outdated() if state.spec.uses_volumes else ():
             if (growth := state.growth_of(copy)) is not None:
-                rooms.append(KeptRoom(growth.agent_id, growth.resources, copy.index in due))
-        return [*rooms, *self._rooms_for_rollback()]
+                capacities.append(KeptRoom(growth.agent_id, growth.resources, copy.index in due))
+        return [*capacities, *self._capacity_for_rollback()]
 
-    def _rooms_for_rollback(self) -> Iterator[KeptRoom]:
-        """While a stop-first update to a smaller version may still fail, the rest of each copy's old room is kept."""
+    def _capacity_for_rollback(self) -> Iterator[KeptRoom]:
+        """While a stop-first update to a smaller version may still fail, the rest of each copy's old capacity is kept."""
         state = self._state
         if not state.is_updating or state.replaces_first():
             return
@@ -101,7 +101,7 @@ class ServiceDemands:
         self, groups: Sequence[Missing], refused: Container[int] = ()
     ) -> list[tuple[Demand, Sequence[Constraint]]]:
         """Return the demands for these copies with their constraints, the replacements first. The other copies of
-        `refused` versions ask only for room that is free."""
+        `refused` versions ask only for capacity that is free."""
         found: list[tuple[Demand, Sequence[Constraint]]] = []
         for group in groups:
             replacing = [copy for copy in group.copies if self._is_replacement(copy)]
@@ -115,7 +115,7 @@ class ServiceDemands:
         return sorted(found, key=lambda pair: not pair[0].is_replacement)
 
     def _is_replacement(self, copy: Copy) -> bool:
-        # Until the service has become smaller, it would only lose the room again before the next successor is healthy.
+        # Until the service has become smaller, it would only lose the capacity again before the next successor is healthy.
         was_preempted = copy.successor is not None and copy.successor.was_preempted
         if was_preempted and self._state.can_give_up_copy and self._state.are_further_copies_spare:
             return False

@@ -260,7 +260,7 @@ class DesiredService(ServiceCopies):
 
     @property
     def fewest_for_update(self) -> int:
-        """The number of copies down to which a service that scales by itself makes room for its update."""
+        """The number of copies down to which a service that scales by itself frees capacity for its update."""
         spec = self.spec
         if self.replaces_first():
             return max(1, spec.firm_copies)
@@ -268,12 +268,12 @@ class DesiredService(ServiceCopies):
 
     @property
     def can_give_up_copy(self) -> bool:
-        """Whether the service scales by itself, and may have one copy fewer to make room for its update."""
+        """Whether the service scales by itself, and may have one copy fewer to free up capacity for its update."""
         return self.spec.scale is not None and self.spec.instances > self.fewest_for_update
 
     @property
     def firm_slots(self) -> int:
-        """How many slots keep their rooms. A stop-first update needs a copy beyond `min_instances`, to stop any."""
+        """How many slots keep their capacity. A stop-first update needs a copy beyond `min_instances`, to stop any."""
         if self.behind and not self.trial.stopped and not self.replaces_first():
             return self.fewest_for_update
         return self.spec.firm_copies

@@ -30,8 +30,8 @@ class MovableService(ServiceState):
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
-        #: The `stop-first` task for which an offer had room.
-        self.has_room = TaskId("")
+        #: The `stop-first` task for which an offer had free capacity.
+        self.task_with_capacity = TaskId("")
         #: a predecessor's task -> the predecessor
         self.moving = {copy.predecessor.task_id: copy.predecessor for copy in self.copies.values() if copy.predecessor}
 
@@ -60,7 +60,7 @@ class MovableService(ServiceState):
         drained += sum(copy.ending and copy.agent_id in self.draining for copy in self.watched())
         return max(0, min(drained, self.spec.instances - max(1, self.spec.drain_minimum)))
 
-    def seeking_room(self) -> list[Missing]:
+    def seeking_capacity(self) -> list[Missing]:
         """The next `stop-first` copy to move. It is only tried on offers, not launched."""
         if self.replaces_first() or self.spec.uses_volumes:
             return []
@@ -68,13 +68,13 @@ class MovableService(ServiceState):
         seekers = [
             copy for copy in self.stranded() if copy.task_id in self.by_task and not self.draining[copy.agent_id]
         ]
-        if not seekers or any(copy.task_id == self.has_room for copy in seekers):
+        if not seekers or any(copy.task_id == self.task_with_capacity for copy in seekers):
             return []
         return [Missing(self.version_for(seekers[0]), seekers[:1], self._launch)]
 
-    def note_room(self, copy: Copy, agent_id: AgentId) -> None:
-        """An offer has shown room for a `stop-first` copy. That room is kept while the copy stops."""
-        self.has_room = copy.task_id
+    def note_capacity(self, copy: Copy, agent_id: AgentId) -> None:
+        """An offer has shown capacity for a `stop-first` copy. That capacity is kept while the copy stops."""
+        self.task_with_capacity = copy.task_id
         copy.room = OwnRoom(agent_id)
         self._persist(copy)
 
@@ -154,7 +154,7 @@ class MovableService(ServiceState):
         return self._is_down(copy) or self.may_stop(VoluntaryStop(copy.task_id, self.spec.drain_minimum))
 
     def _must_go(self, copy: Copy) -> bool:
-        return copy.agent_id in self.draining and (self.draining[copy.agent_id] or copy.task_id == self.has_room)
+        return copy.agent_id in self.draining and (self.draining[copy.agent_id] or copy.task_id == self.task_with_capacity)
 
     def _kill_predecessor(self, predecessor: Copy) -> None:
         self._forget_predecessor(predecessor)

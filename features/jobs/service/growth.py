@@ -34,7 +34,7 @@ class _Need(NamedTuple):
 
 
 class GrowingCopies:
-    """The copies that the update would stop next, and for whose new version no room has been offered yet."""
+    """The copies that the update would stop next, and for whose new version no free capacity has been offered yet."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state
@@ -47,7 +47,7 @@ class GrowingCopies:
         self._needs = []
 
     def require_for(self, copy: Copy) -> str:
-        """Ask for the room that the copy lacks for the new version. Returns what is awaited; empty if nothing is."""
+        """Ask for the capacity that the copy lacks for the new version. Returns what is awaited; empty if nothing is."""
         state = self._state
         if not state.spec.uses_volumes or state.growth_of(copy) is not None:
             return ""
@@ -64,8 +64,8 @@ class GrowingCopies:
         if need.scalars is not SMALLEST:
             lacking.append(f"a further {need.scalars.with_units()}")
         return (
-            f"{copy.task_id} runs on until its volume's host has {' and '.join(lacking) or 'room'} for the new "
-            "version; make room there, or move the volume"
+            f"{copy.task_id} runs on until its volume's host has {' and '.join(lacking) or 'capacity'} for the new "
+            "version; free up capacity there, or move the volume"
         )
 
     def _need_of(self, copy: Copy) -> _Need | None:
@@ -93,7 +93,7 @@ class GrowingCopies:
             yield demand, (parse_constraint(f"agent=={need.copy.agent_id}"),)
 
     def apply_offer(self, offer: Offer) -> bool:
-        """Keep the awaited room that is in an offer which no task takes. Returns whether there is any."""
+        """Keep the awaited capacity that is in an offer which no task takes. Returns whether there is any."""
         state = self._state
         free = offer.resources
         for need in [need for need in self._needs if need.copy.agent_id == offer.agent_id]:

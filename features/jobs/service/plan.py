@@ -38,7 +38,7 @@ class SpreadWait:
     def max_per_agent(self, state: ServiceState, offers: Sequence[Offer], now_us: int) -> int:
         """Return an agent's even share of the copies during the wait, otherwise 0. Contention starts the wait."""
         contended = max((offer.contended_agents for offer in offers), default=0)
-        # The room that workers get together with their driver is offered only once.
+        # The capacity that workers get together with their driver is offered only once.
         if contended and state.spec.placement == SPREAD and not state.spec.parent:
             self.until_us = self.until_us or now_us + SPREAD_WAIT_US
             self._agents = max(self._agents, len(offers) + contended)
@@ -96,7 +96,7 @@ class CopyCounts:
         placement = self.of(self.state.version_for(copy))
         placement.remove(f"{copy.index}.0")
         self.state.uncounted.add(copy.index)
-        return placement.has_room_at(self.state.sites[agent_id])
+        return placement.has_capacity_at(self.state.sites[agent_id])
 
     def _count(self, placement: Placement, constraints: tuple[Constraint, ...], indexes: Iterable[int]) -> None:
         state = self.state
@@ -181,8 +181,8 @@ class ServicePlan:
         return False
 
     def _match(self, copies: list[Copy], positions: list[int]) -> list[tuple[Copy, int]]:
-        """Give each of the chosen offers to a copy, if possible to one whose room is on that host. If another copy took
-        that room, the master would free the other's room for the queue, and keep one that is in use."""
+        """Give each of the chosen offers to a copy, if possible to one whose capacity is on that host. If another copy took
+        that capacity, the master would free the other's capacity for the queue, and keep one that is in use."""
         owners: dict[AgentId, list[Copy]] = {}
         for copy in reversed(copies):
             if copy.room is not None:

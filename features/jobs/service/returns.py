@@ -1,6 +1,6 @@
 """Takes back the copies with which an unreachable host returns. Pure.
 
-When a host becomes unreachable, its copies leave their slots, and the slots ask for room elsewhere. But each slot keeps
+When a host becomes unreachable, its copies leave their slots, and the slots ask for capacity elsewhere. But each slot keeps
 its last task as `away` until another has started. If the host returns before that, the task is the slot's own again.
 """
 

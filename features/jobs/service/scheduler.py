@@ -103,8 +103,8 @@ class Service(BuiltInFramework):
         self._declining_since_us = 0
         #: Whether an offer was declined for longer than usual since offers were last revived.
         self._has_long_refusals = False
-        #: None: declare them again, because the master keeps the room of an ended task until it hears of them.
-        self._declared_rooms: list[KeptRoom] | None = []
+        #: None: declare it again, because the master keeps the capacity of an ended task until it hears the declaration.
+        self._declared_capacities: list[KeptRoom] | None = []
         self._declared_identities: Identities | None = None
         #: The `_spec_labels` that the master was told last.
         self._announced_labels: dict[str, str] = {}
@@ -177,7 +177,7 @@ class Service(BuiltInFramework):
         if launched:
             self.reconcile(launched)
         self.declared = None
-        self._declared_rooms = None
+        self._declared_capacities = None
         self.volumes.ask_at_us = self.mounts.ask_at_us = self.hosts.ask_at_us = 0
         self._proceed()
 
@@ -233,7 +233,7 @@ class Service(BuiltInFramework):
         if result.ok:
             reading = msgspec.msgpack.decode(result.data, type=Reading)
         elif self.probe_task.is_needed and not self.probe_task.launched():
-            reading = Reading(None, self.probe_task.failure or "no host has room for the task that runs the command")
+            reading = Reading(None, self.probe_task.failure or "no host has capacity for the task that runs the command")
         else:
             reading = Reading(None, result.text)
         self.autoscaler.apply_reading(table, reading, self._now_us())
@@ -258,7 +258,7 @@ class Service(BuiltInFramework):
                 # No plan chose the agent of an adopted volume, but constraints count it.
                 self.counts.remember_site(offer)
         if not missing:
-            self._look_for_room(offers)
+            self._look_for_capacity(offers)
 
         plan = ServicePlan(self.counts, offers, max_per_agent, unbound)
         for position, offer in enumerate(offers):
@@ -271,7 +271,7 @@ class Service(BuiltInFramework):
             if operations:
                 self.accept(offer, operations=operations, refuse_s=refuse_s)
             elif self.growing.apply_offer(offer):
-                self._declare_demand(now_us)  # first, so that the room is kept from the moment it comes back
+                self._declare_demand(now_us)  # first, so that the capacity is kept from the moment it comes back
                 self.decline(offer, refuse_s=0)
             elif not unbound and self.volumes.are_in_use(at_home[position]):
                 self.decline(offer, VOLUME_REFUSE_S, why=self._volume_refusal())
@@ -311,13 +311,13 @@ class Service(BuiltInFramework):
         )
         return [offer for offer in offers if not offer.is_ephemeral]
 
-    def _look_for_room(self, offers: Sequence[Offer]) -> None:
+    def _look_for_capacity(self, offers: Sequence[Offer]) -> None:
         """Try whether a `stop-first` copy on a draining agent would fit elsewhere, so that it may be stopped."""
-        for seeker in self.state.seeking_room():
+        for seeker in self.state.seeking_capacity():
             plan = ServicePlan(self.counts, offers, max_per_agent=0, missing=[seeker])
             for offer, share in zip(offers, plan.shares, strict=True):
                 if share:
-                    self.state.note_room(seeker.copies[0], offer.agent_id)
+                    self.state.note_capacity(seeker.copies[0], offer.agent_id)
 
     def _place(self, offer: Offer, share: Sequence[Missing], now_us: int) -> list[Launch]:
         if self.state.spec.volumes:
@@ -392,7 +392,7 @@ class Service(BuiltInFramework):
             self.state.adopt_newer_task(status)
 
         if is_over(status):
-            self._declared_rooms = None
+            self._declared_capacities = None
 
         was_in_doubt = bool(self.state.unconfirmed)
         awaiting = self.state.slot_awaiting(status.task_id)
@@ -679,7 +679,7 @@ class Service(BuiltInFramework):
         """Tell the master which offers are needed, if that has changed. Returns whether any are."""
         missing = self.state.missing(now_us)
         summary = [(group.version.number, len(group.copies)) for group in missing]
-        groups = missing or self.state.seeking_room()
+        groups = missing or self.state.seeking_capacity()
         if self.state.spec.volumes or not missing:
             # Here it matters which copies they are. Their indexes are made negative, to differ from any count.
             summary += [(group.version.number, -1 - copy.index) for group in groups for copy in group.copies]
@@ -693,15 +693,15 @@ class Service(BuiltInFramework):
         if probe is not None:
             pairs.append((Demand(Role(self.spec.role), probe.resources, 1), probe.constraints))
         demands = with_constraints([*self.growing.demands(), *pairs])
-        rooms = wishes.kept_rooms(missing)
+        capacities = wishes.kept_capacity(missing)
         identities = self.volumes.identities.declaration() if self.state.spec.volumes else None
 
         # Offers stop before the demand is withdrawn, because a framework without demand is offered everything.
         is_new = summary != self.declared or demands != self._declared_demands
         if is_new and not demands:
             self.suppress()
-        if (is_new and demands) or rooms != self._declared_rooms or identities != self._declared_identities:
-            self.request_demand(demands, rooms, identities)
+        if (is_new and demands) or capacities != self._declared_capacities or identities != self._declared_identities:
+            self.request_demand(demands, capacities, identities)
         if is_new and demands:
             self.revive()
         if is_new:
@@ -709,7 +709,7 @@ class Service(BuiltInFramework):
             self._has_long_refusals = False
 
         self._declared_demands = demands
-        self._declared_rooms = rooms
+        self._declared_capacities = capacities
         self._declared_identities = identities
         self.declared = summary
         return bool(groups)

@@ -310,7 +310,7 @@ class ServiceState(DesiredService):
         self._persist(copy)
 
     def _kill_unready(self, copies: Sequence[Copy]) -> None:
-        """Kill unready tasks of a version that is rolled back: they serve nobody, and their room may be needed."""
+        """Kill unready tasks of a version that is rolled back: they serve nobody, and their capacity may be needed."""
         if not self.unconfirmed:
             for copy in copies:
                 self._kill_task(copy)
@@ -428,7 +428,7 @@ class ServiceState(DesiredService):
         elif task_id:
             self.fail_rollout(f"{task_id} did not run {limit}")
         elif healthy >= max(1, self.trial.ready_before) and not has_outdated_tasks:
-            self._complete_rollout()  # the copies that find no room had none before either
+            self._complete_rollout()  # the copies that find no free capacity had none before either
         elif edited := next((copy for copy in self.outdated() if copy.task_id == copy.edited_task != ""), None):
             self.fail_rollout(f"{edited.task_id} did not get its new files {limit}")
         elif held_back:
@@ -485,7 +485,7 @@ class ServiceState(DesiredService):
     def successors_queue_until_us(self) -> int:
         """Until when successors wait their turn like added copies; 0 if they go before the queue.
 
-        A rollback never gives up, and its failing successors must not take others' room at every attempt. But the
+        A rollback never gives up, and its failing successors must not take others' capacity at every attempt. But the
         cause may pass, and then the rollback must not wait for ever beside preemptible work.
         """
         if self.trial.failures < self.spec.update.max_failures:
@@ -545,8 +545,8 @@ class ServiceState(DesiredService):
     def missing(self, now_us: int) -> list[Missing]:
         """The tasks that may be launched now: first for empty slots, then successors.
 
-        Successors go before the spare copies of a service that scales by itself. A successor may get its room from
-        others' preemptible work, which would take that room back from a spare copy, again and again.
+        Successors go before the spare copies of a service that scales by itself. A successor may get its capacity from
+        others' preemptible work, which would take that capacity back from a spare copy, again and again.
         """
         empty: dict[int, Missing] = {}
         for copy in self.empty_slots(now_us):
@@ -577,13 +577,13 @@ class ServiceState(DesiredService):
         """The tasks to launch on this offer: those of `share`, by default all that are missing and fit."""
         tasks: list[Task] = []
         available = offer.resources
-        room_bytes = MAX_TASKS_BYTES
+        free_bytes = MAX_TASKS_BYTES
         if share is None:
             share = self.missing(now_us)
 
         for version, copies, launch in share:
             if version.refusal(offer) is None:
-                bundles, available, room_bytes = version.fit(available, len(copies), room_bytes)
+                bundles, available, free_bytes = version.fit(available, len(copies), free_bytes)
                 for copy, bundle in zip(copies, bundles, strict=False):
                     task = launch(copy, version, Spot(offer.agent_id, bundle, version.spec.held_ports(bundle)))
                     holder_of(copy, task.task_id).is_host_ephemeral = offer.is_ephemeral
@@ -719,7 +719,7 @@ class ServiceState(DesiredService):
     def _successor_ended(self, copy: Copy, successor: Successor, status: Status, now_us: int) -> None:
         """Relaunch an ended successor. If it exited or lost its agent, it failed to start, so back off first."""
         if successor.is_alone:
-            self._keep_room(copy, successor, status, now_us)
+            self._keep_capacity(copy, successor, status, now_us)
         copy.successor = Successor(since_us=successor.since_us, is_alone=successor.is_alone)
         copy.successor.was_preempted = successor.was_preempted or status.is_preempted
         if status.state is TaskState.UNREACHABLE:

@@ -112,23 +112,23 @@ class Version:
         """Why a task on `offer` would lack a volume in `mounts`, or None."""
         return borrowing_refusal(self.borrowed, offer)
 
-    def fit(self, available: Resources, limit: int, room_bytes: int) -> tuple[list[Resources], Resources, int]:
-        """Return the resources of up to `most` tasks that fit in `available` and in `room_bytes` of a message, and the
+    def fit(self, available: Resources, limit: int, free_bytes: int) -> tuple[list[Resources], Resources, int]:
+        """Return the resources of up to `most` tasks that fit in `available` and in `free_bytes` of a message, and the
         remainder of both."""
         if self.sidecars:
             limit = min(limit, MAX_GROUPS_PER_VERSION)
         if limit <= 0:
-            return [], available, room_bytes
+            return [], available, free_bytes
 
         bundles, rest = fill(available, self.resources, self.spec.picked_ports, limit, self.spec.fixed_ports())
         if not bundles:
-            return [], available, room_bytes
+            return [], available, free_bytes
 
         size_bytes = self._max_task_bytes(bundles)
-        if size_bytes * len(bundles) > room_bytes:
-            limit = room_bytes // size_bytes
+        if size_bytes * len(bundles) > free_bytes:
+            limit = free_bytes // size_bytes
             bundles, rest = fill(available, self.resources, self.spec.picked_ports, limit, self.spec.fixed_ports())
-        return bundles, rest, room_bytes - size_bytes * len(bundles)
+        return bundles, rest, free_bytes - size_bytes * len(bundles)
 
     def _max_task_bytes(self, bundles: Sequence[Resources]) -> int:
         """The maximum encoded size of a task with any of these bundles."""

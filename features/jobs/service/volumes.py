@@ -246,7 +246,7 @@ class ServiceVolumes:
     def place(self, offer: Offer, share: Sequence[Missing]) -> Iterator[Launch]:
         """Launch the copies of `share` that fit, each after the operations that create or resize its volume."""
         free = offer.resources
-        room_bytes = MAX_TASKS_BYTES
+        free_bytes = MAX_TASKS_BYTES
         for version, copies, launch in share:
             for copy in filter(_is_idle, copies[: MAX_COPIES_PER_OFFER // len(version.spec.volumes)]):
                 try:
@@ -254,7 +254,7 @@ class ServiceVolumes:
                     rest = plans.after(plan, free) - volume
                     ports = self.identities.choose_ports(copy.index, version.spec, offer.agent_id, rest)
                     usable = _with_only_ports(rest, {*ports, *version.spec.fixed_ports()})
-                    bundles, _, room_bytes = version.fit(usable, 1, room_bytes)
+                    bundles, _, free_bytes = version.fit(usable, 1, free_bytes)
                     if not bundles:
                         raise InvalidInput(f"{version.resources.with_units()} and its ports are not free there")
                 except InvalidInput as error:

@@ -204,7 +204,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     @property
     def drain_minimum(self) -> int:
-        """The ready copies that a drain must leave. A service that scales may want more than will ever find room."""
+        """The ready copies that a drain must leave. A service that scales may want more than will ever find capacity."""
         if self.scale is None or self.min_instances is not None:
             return self.minimum
         return min(self.minimum, self.scale.min)

@@ -162,7 +162,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return [shape.workdir for shape in shapes if shape.workdir] + stored
 
     def needs(self, role: str) -> Needs:
-        """Return what a task of this validated spec needs, for the query `fit`. A query has room for only so much."""
+        """Return what a task of this validated spec needs, for the query `fit`. A query has space for only so much."""
         constraints = tuple(map(str, self.parsed_constraints("task")))[:MAX_ASKED]
         resources = self.total_resources("task") + port_resources(self.fixed_ports())
         return Needs(Role(role), resources, constraints, self.picked_ports, self.secret_names()[:MAX_ASKED])

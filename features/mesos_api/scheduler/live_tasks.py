@@ -39,7 +39,7 @@ class LiveTasks:
         self.client_reconciles = False
         """Whether the client has reconciled all tasks since `doubt` or `sweep`. It then needs the answers."""
         self.refused: set[str] = set()
-        """The types of the messages for which the leader had no room since the last `retries`."""
+        """The types of the messages for which the leader had no space since the last `retries`."""
 
     def add(self, task_id: TaskId, agent_id: AgentId, notice: str = "") -> None:
         """Track a task that is being launched. `notice` is a text for its first update."""

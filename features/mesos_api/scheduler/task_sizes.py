@@ -1,7 +1,7 @@
 """What a framework says about the size of its tasks: its `offer_filters`, and its latest REQUEST.
 
 The gateway passes these sizes on with each decline, so every leader learns them when it needs them, and gathers such
-room. Source: Mesos include/mesos/v1/mesos.proto, `OfferFilters` and `Request`.
+capacity. Source: Mesos include/mesos/v1/mesos.proto, `OfferFilters` and `Request`.
 """
 
 from __future__ import annotations

@@ -225,12 +225,12 @@ class ResultsPort:
         answer = partial(ArchiveAnswer, question.client, question.principal)
         if isinstance(request, SaveResults):
             store.prune(now_us - self.retention.max_age_us)
-            self._database.check_room()
+            self._database.check_space()
             refused = store.save(question.agent_id, request.pieces, now_us, self.retention.max_bytes)
             return answer(ResultsSaved(request.operation_id, tuple(refused.items())))
 
         if isinstance(request, SendWorkdir):
-            self._database.check_room()
+            self._database.check_space()
             return _workdir_saved(question, request, store.save_workdir(request, now_us, self.retention.max_bytes))
         if isinstance(request, ReadWorkdir):
             piece = store.read_workdir(request)

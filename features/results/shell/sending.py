@@ -93,7 +93,7 @@ async def _send_to_leader(client: Client, pieces: Iterator[SendWorkdir]) -> Asyn
     flow = client.uploads.of(leader, STORE_WINDOW_BYTES)
     with closing(Pipeline[SendWorkdir](client)) as pipeline:
         while True:
-            while pipeline.has_room(flow) and (piece := next(pieces, None)) is not None:
+            while pipeline.has_space(flow) and (piece := next(pieces, None)) is not None:
                 pipeline.send(leader, flow, piece, len(piece.chunks[0]))
             answer = await pipeline.wait() if pipeline else None
             if not isinstance(answer, OperationResult):

@@ -1,7 +1,7 @@
 """One master's saved results, in SQLite. Paths are only keys here, so a task's names never reach a file system.
 
-Declared files stay for their whole time: when there is no room, sandboxes with only logs go, and then new files are
-refused, which keeps them on their host. A team may take half of the room.
+Declared files stay for their whole time: when there is no space, sandboxes with only logs go, and then new files are
+refused, which keeps them on their host. A team may take half of the space.
 
 A workdir is stored as a sandbox with one file. It counts as declared, and never expires, until the leader releases it.
 """
@@ -28,8 +28,8 @@ from mesos_actor.protocol.validation.workdirs import WorkdirName
 ROW_BYTES = 200
 """What a piece counts besides its path and content."""
 MAX_POSITION = 1 << 62
-FULL = "the masters have no room for the files (results_max_bytes)"
-TEAM_FULL = "the job's team has no room left in its half of the masters' results_max_bytes"
+FULL = "the masters have no space for the files (results_max_bytes)"
+TEAM_FULL = "the job's team has no space left in its half of the masters' results_max_bytes"
 UNCLAIMED_US = 1_800_000_000
 """A workdir that no job names is kept this long in any case. Its job may be about to be submitted."""
 _NO_JOB = FrameworkId("")
@@ -86,11 +86,11 @@ class ResultStore:
 
         encoded = msgpack.encode(answer)
         size_bytes = ROW_BYTES + len(piece.path) + len(encoded)
-        # A file that cannot fit is refused at its first piece, and takes no room from others.
+        # A file that cannot fit is refused at its first piece, and takes no space from others.
         rest_bytes = answer.size_bytes - answer.offset_bytes - len(answer.data) if isinstance(answer, FileData) else 0
         if piece.path in STREAMS and isinstance(answer, FileData) and answer.offset_bytes == 0:
             rest_bytes = 0  # a gap may follow a log's head, so only the second piece tells how much is to come
-        problem = self._make_room(piece.team, size_bytes + max(0, rest_bytes), max_bytes)
+        problem = self._make_space(piece.team, size_bytes + max(0, rest_bytes), max_bytes)
         if problem:
             return problem
 
@@ -104,7 +104,7 @@ class ResultStore:
         self._used[team, has_declared] += size_bytes
         return ""
 
-    def _make_room(self, team: str, needed_bytes: int, max_bytes: int) -> str:
+    def _make_space(self, team: str, needed_bytes: int, max_bytes: int) -> str:
         if sum(used for (_, has_declared), used in self._used.items() if has_declared) + needed_bytes > max_bytes:
             return FULL
         if team and self._used[team, True] + needed_bytes > max_bytes // 2:
@@ -227,7 +227,7 @@ class ResultStore:
         with self._db:
             self._db.execute("BEGIN")
             for workdir in order.needed:
-                self._keep_workdir(workdir, now_us, max_bytes)  # one that its team has no room for stays released
+                self._keep_workdir(workdir, now_us, max_bytes)  # one that its team has no space for stays released
             if order.is_complete:
                 self._release_workdirs(now_us - UNCLAIMED_US)
         return [name for name in map(WorkdirName.parse, order.needed) if name and self._lacks_pieces(name)]

@@ -28,7 +28,7 @@ new_cluster = partial(MesosActorCluster, scheduler_options={"dashboard_address":
 
 @pytest.fixture(scope="module")
 def shared(two_agents: LocalCluster) -> Iterator[MesosActorCluster]:
-    """An agent has room for one of its workers."""
+    """An agent has capacity for one of its workers."""
     with new_cluster(name="shared", cpus=3, threads=1) as cluster:
         yield cluster
 

@@ -121,7 +121,7 @@ class Demand(Value, frozen=True):
     exclusive: bool = False
     """True: each task needs all cpus and memory of an agent that has at least `shape`. Set `spread` too."""
     time_limit_ms: int = 0
-    """The longest that a task will run; 0: no limit. With one, it may use room that is kept for a later start."""
+    """The longest that a task will run; 0: no limit. With one, it may use capacity that is kept for a later start."""
     kill_grace_ms: int = 0
     """How much longer than that a task may take to stop."""
     pack: bool = False
@@ -144,23 +144,23 @@ class Demand(Value, frozen=True):
     borrows_volumes: bool = False
     """True: the tasks borrow volumes of their role, so a cordoned or draining host with such volumes is offered too."""
     balanced: bool = False
-    """True: a gang that consists of this demand gets as many zones and agents as have room. Unlike with `spread`, its
+    """True: a gang that consists of this demand gets as many zones and agents as have free capacity. Unlike with `spread`, its
     tasks share agents if there are too few."""
     absent_peers: Few[Id[AgentId]] = ()
     """For each member of `group` that has no task now, the agent to which it will return. Relations count it there."""
 
 
 class KeptRoom(Value, frozen=True):
-    """The room that a copy of a submitted service has had on a host. It stays allocated while the copy is down."""
+    """The capacity that a copy of a submitted service has had on a host. It stays allocated while the copy is down."""
 
     agent_id: Id[AgentId]
     """The agent of that host."""
     resources: Resources
     """The copy's scalars and ports, without roles."""
     is_due: bool = False
-    """Whether the copy may start now. Otherwise it is in its back-off, and its room is not offered."""
+    """Whether the copy may start now. Otherwise it is in its back-off, and its capacity is not offered."""
     ended_task: Id[TaskId] = TaskId("")
-    """The task whose room it was. The master has kept that room by itself since the task's end."""
+    """The task whose capacity it was. The master has kept that capacity by itself since the task's end."""
 
 
 class Unavailability(Value, frozen=True):

@@ -108,7 +108,7 @@ class Status(Value, frozen=True):
 
     @property
     def is_preempted(self) -> bool:
-        """Whether the task was killed to make room for another. (Mesos: REASON_CONTAINER_PREEMPTED)"""
+        """Whether the task was killed to free up capacity for another. (Mesos: REASON_CONTAINER_PREEMPTED)"""
         return self.killed_by == PREEMPTION
 
     @property

@@ -42,7 +42,7 @@ CORE_TESTS = {
     "actors/master_parts/membership": "*",
     "actors/master_parts/sharing": "*",
     "actors/master_parts/state": "*",
-    "raft": "backup command_rules files journal* log registry* room segment snapshot* state_machine versions",
+    "raft": "backup command_rules files journal* log registry* disk_status segment snapshot* state_machine versions",
     "runtime": "commits store*",
     "damage": "*",
     "features/jobs/batch": "*",

@@ -23,7 +23,7 @@ AREAS = {
     " actors/master_parts/access/visibility.py",
     "registry": (
         "raft/registry_state.py raft/state_machine.py raft/rules/command_rules.py "
-        "raft/rules/key_rules.py raft/accounts.py raft/room.py"
+        "raft/rules/key_rules.py raft/accounts.py raft/disk_status.py"
     ),
     "stores": "runtime/store.py runtime/commits.py runtime/storage/checksummed.py runtime/storage/high_water.py"
     " raft/log.py raft/segment.py raft/snapshot.py",

@@ -29,7 +29,7 @@ from tests.actors.agent_bench import FULL, M1, Bench, acknowledge_all, bench, co
 __all__ = ["bench"]
 
 MIB, GIB = 1 << 20, 1 << 30
-ROOM = DiskSpace(2_000, 0)
+NOT_FULL = DiskSpace(2_000, 0)
 
 
 def kinds(messages: list[Message]) -> list[type[Message]]:
@@ -67,7 +67,7 @@ def test_a_full_disk_removes_old_sandboxes_first_and_accepts_no_tasks(bench: Ben
     bench.port(RoomMade((ContainerId("old"),), has_freed=True))
     assert kinds(bench.port(FULL)) == [MakeRoom]
     bench.port(RoomMade())
-    assert bench.port(ROOM) == [Pong(AgentId("c-S1"), bench.agent.workload.serving())]
+    assert bench.port(NOT_FULL) == [Pong(AgentId("c-S1"), bench.agent.workload.serving())]
 
 
 def test_a_disk_that_stays_full_ends_the_biggest_writer_and_removes_its_sandbox(bench: Bench) -> None:
@@ -113,11 +113,11 @@ def test_no_task_is_ended_for_data_that_other_programs_wrote(bench: Bench) -> No
     assert bench.port(FULL) == []
     bench.now_us += MEASURE_AGAIN_US
     assert kinds(bench.port(FULL)) == [MeasureSandboxes]
-    assert kinds(bench.port(ROOM)) == [Pong]
-    assert measured(bench, a=9_000) == []  # there is room again
+    assert kinds(bench.port(NOT_FULL)) == [Pong]
+    assert measured(bench, a=9_000) == []  # there is space again
 
 
-def test_a_launch_without_room_is_for_another_agent_and_no_more_come(bench: Bench) -> None:
+def test_a_launch_without_space_is_for_another_agent_and_no_more_come(bench: Bench) -> None:
     (name,) = launched(bench, "a")
     messages = bench.port(ContainerFailed(name, "full", "cannot make the sandbox: No space left on device"))
 
@@ -125,14 +125,14 @@ def test_a_launch_without_room_is_for_another_agent_and_no_more_come(bench: Benc
     assert [kind for kind in kinds(messages) if kind in (Pong, Update, MakeRoom)] == [Pong, Update, MakeRoom]
     assert only(Pong, messages).conditions[0].blocks_launches
     assert kinds(bench.port(RoomMade())) == [LookAtDisk]
-    assert only(Pong, bench.port(ROOM)).conditions == ()
+    assert only(Pong, bench.port(NOT_FULL)).conditions == ()
     (name,) = launched(bench, "b")
     messages = bench.port(ContainerFailed(name, "fetch-full", "what it fetches is too long"))
     assert [discarded for _, discarded in only(MakeRoom, messages).discard] == [name]
     assert updates(bench.port(RoomMade((name,)))) == [("b", "FAILED", "STORAGE_FULL")]
 
 
-def test_a_fetch_for_which_room_was_made_is_launched_again_but_not_for_ever(bench: Bench) -> None:
+def test_a_fetch_for_which_space_was_made_is_launched_again_but_not_for_ever(bench: Bench) -> None:
     states = []
     for attempt in range(MAX_RELAUNCHES + 1):
         (name,) = launched(bench, f"a{attempt}")
@@ -140,7 +140,7 @@ def test_a_fetch_for_which_room_was_made_is_launched_again_but_not_for_ever(benc
         told = bench.port(RoomMade(has_freed=True))
         states += [state for _, state, _ in updates(told)]
         acknowledge_all(bench, told)
-        bench.port(ROOM)
+        bench.port(NOT_FULL)
 
     assert states == ["DROPPED"] * MAX_RELAUNCHES + ["FAILED"]
 

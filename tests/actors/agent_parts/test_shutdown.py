@@ -33,7 +33,7 @@ def harm(sim: SimCluster) -> list[str]:
 
 @pytest.mark.parametrize("are_masters_down", [False, True])
 @pytest.mark.parametrize("keys", [{}, {"gang": True, "instances": 2, "cpus": 0.5}], ids=str)
-def test_reboots_cost_nothing_and_a_service_keeps_its_room(keys: dict[str, Any], are_masters_down: bool) -> None:
+def test_reboots_cost_nothing_and_a_service_keeps_its_capacity(keys: dict[str, Any], are_masters_down: bool) -> None:
     sim = hosts("cpus:2")
     web = service(0, "web", backoff="5m", backoff_max="5m", max_agent_losses=1)
     sim.play([web, batch(2, "train", 1_000, **STRICT, **keys), batch(5, "queue", 1_000, user="bo", instances=9)])

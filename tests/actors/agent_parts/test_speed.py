@@ -136,7 +136,7 @@ def test_a_host_whose_peers_have_left_is_no_longer_called_slower_than_they() -> 
 
 
 def with_slow_host(count: int = 2) -> tuple[SimCluster, str]:
-    """Return a cluster with room on every host, and the host that is known to be slow."""
+    """Return a cluster with free capacity on every host, and the host that is known to be slow."""
     sim = hosts(*["cpus:4"] * count)
     sim.play([batch(1, "long", 10_000, cpus=0.5)])
     sim.run(5)

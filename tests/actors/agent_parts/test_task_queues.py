@@ -52,7 +52,7 @@ def queue(*commands: str) -> list[Task]:
 
 
 def begun(tasks: list[Task], **settings: Any) -> tuple[SimCluster, Killer]:
-    """An agent with room for one task, which has just started."""
+    """An agent with capacity for one task, which has just started."""
     sim = cluster(1, resources="cpus:1;mem:64", **settings)
     sim.faults.sometimes("launches-one-a-turn", nth=0)
     owner = sim.spawn(Killer(tasks))

@@ -202,10 +202,10 @@ def test_updates_with_data_wait_once_all_streams_hold_the_most_that_they_may(mon
     streams, stream = make()
     status = Status(T, TaskState.RUNNING, Source.EXECUTOR, data=b"x")
     for _ in range(2):
-        assert streams.has_room_for(status)
+        assert streams.has_space_for(status)
         streams.add(stream, status, 0)
 
-    assert not streams.has_room_for(status)
+    assert not streams.has_space_for(status)
 
 
 def test_a_task_that_was_never_launched_here_has_no_launch_in_its_history() -> None:

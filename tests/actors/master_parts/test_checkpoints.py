@@ -320,7 +320,7 @@ def test_a_colleague_cannot_block_a_waiting_job_by_writing_under_its_checkpoints
     assert outcome(sim, job) == "finished"
 
 
-def test_a_host_without_room_for_the_copy_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_host_without_space_for_the_copy_is_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
     sim, _ = train(hosts=3)
     receive = FakeTransfers._receive
     refusing: list[FakeTransfers] = []

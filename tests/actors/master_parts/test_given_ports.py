@@ -117,7 +117,7 @@ def test_a_role_keeps_only_so_many_ports_from_others(role: str, port: int, monke
 
 def test_no_task_gets_an_address_before_the_registry_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
-        patch.setitem(registry_state._APPLY, SetGivenPorts, lambda *_: NotApplied("full", "no room"))
+        patch.setitem(registry_state._APPLY, SetGivenPorts, lambda *_: NotApplied("full", "no space"))
         scene = Scene()
         assert not scene.sim.agents[1].running()
 

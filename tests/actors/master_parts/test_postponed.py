@@ -27,20 +27,20 @@ def fill(postponed: Postponed, message: Message) -> list[FrameworkId]:
 
 
 @pytest.mark.parametrize("message", LARGE.values(), ids=LARGE)
-def test_more_frameworks_give_a_principal_no_more_room(message: Message) -> None:
+def test_more_frameworks_give_a_principal_no_more_space(message: Message) -> None:
     postponed = Postponed()
 
     assert 4 <= len(fill(postponed, message)) <= 6
-    assert not postponed.has_room(F, ANN) and postponed.has_room(F, BOB)
+    assert not postponed.has_space(F, ANN) and postponed.has_space(F, BOB)
 
 
 @pytest.mark.slow
-def test_the_rest_of_a_message_keeps_its_place_and_all_room_returns() -> None:
+def test_the_rest_of_a_message_keeps_its_place_and_all_space_returns() -> None:
     postponed, message = Postponed(), LARGE["many tasks"]
     queued = fill(postponed, message)
 
     assert postponed.pop() == (queued[0], message)
-    assert postponed.put(queued[0], ANN, message, first=True) and not postponed.has_room(F, ANN)
+    assert postponed.put(queued[0], ANN, message, first=True) and not postponed.has_space(F, ANN)
     postponed.forget(queued[1])
     while postponed:
         postponed.pop()

@@ -33,7 +33,7 @@ def test_only_a_task_that_mounts_a_volume_passes_a_cordon(drain: Drain | None) -
     assert not runs_of(sim, "other")
 
 
-def test_the_cordon_is_not_blamed_when_a_backup_waits_for_room() -> None:
+def test_the_cordon_is_not_blamed_when_a_backup_waits_for_capacity() -> None:
     sim = database("cpus:0.1")
     sim.play([batch(6, "busy", 30, cpus=3)])
     sim.until(lambda: len(sim.agents[0].running()) == 2)

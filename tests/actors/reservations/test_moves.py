@@ -132,7 +132,7 @@ def test_a_copy_that_may_be_out_of_date_waits_for_its_owner(phase: str, dead: in
 
 
 @pytest.mark.parametrize(("host", "text"), [("cpus:4;disk:99", "99 MiB of disk"), ("cpus:0.5;disk:999", "free cpus")])
-def test_a_target_without_room_is_refused(host: str, text: str) -> None:
+def test_a_target_without_capacity_is_refused(host: str, text: str) -> None:
     sim = database(host)
 
     assert text in move(sim).text
@@ -203,7 +203,7 @@ def database_hosts(sim: SimCluster) -> list[int]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("leader_dies_in", [None, *PHASES])
-def test_on_a_full_cluster_the_service_stops_only_when_its_new_room_is_kept(leader_dies_in: str | None) -> None:
+def test_on_a_full_cluster_the_service_stops_only_when_its_new_capacity_is_kept(leader_dies_in: str | None) -> None:
     sim = full_cluster(task_s=60)
     assert move(sim).ok
     sim.run(30)
@@ -221,18 +221,18 @@ def test_on_a_full_cluster_the_service_stops_only_when_its_new_room_is_kept(lead
 
 
 @pytest.mark.slow
-def test_the_wait_for_room_ends_and_has_stopped_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(volume_moves, "ROOM_WAIT_MINUTES", 1)
+def test_the_wait_for_capacity_ends_and_has_stopped_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(volume_moves, "CAPACITY_WAIT_MINUTES", 1)
     sim = full_cluster(task_s=80)
     assert move(sim).ok
 
     assert layout(sim, 90) == [(3, [VOLUME]), (4, [])]
     assert database_hosts(sim) == [0]
-    assert "has no room after" in rows(sim, "cluster", "volumes")[0]["move_note"]
+    assert "has no free capacity after" in rows(sim, "cluster", "volumes")[0]["move_note"]
 
 
 @pytest.mark.slow
-def test_a_service_that_ends_during_the_wait_for_room_starts_again_where_it_is() -> None:
+def test_a_service_that_ends_during_the_wait_for_capacity_starts_again_where_it_is() -> None:
     sim = database(command=["sleep", "20"])
     sim.play([batch(6, "long", 1_000, cpus=4)])
     sim.until(lambda: bool(sim.agents[1].running()))

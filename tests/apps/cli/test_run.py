@@ -469,7 +469,7 @@ def test_a_run_on_a_busy_cluster_says_how_to_find_out_why(capfd: Capture) -> Non
     bench.sim.run(10)
 
     assert capfd.readouterr().err.endswith(
-        f"waiting for a host with room; see: mesos-actor why {id_number(second.framework_id)}\n"
+        f"waiting for a host with free capacity; see: mesos-actor why {id_number(second.framework_id)}\n"
         "mesos-actor: place 1 of 1: the job waits for running tasks to end; "
         "the start depends on a task without a time limit\n"
     )

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.resident import address, room
+from mesos_actor.apps.resident import address, headroom
 from mesos_actor.apps.resident.front import OFF_VARIABLE
 from mesos_actor.features.slurm.shell.commands import write_commands
 from tests.apps.resident.user import HELLO, SLURM, User
@@ -172,8 +172,8 @@ def test_the_resident_needs_headroom_below_every_limit(
     for name, limit in files.items():
         (tmp_path / name).write_text(f"{limit << 20 if 'memory' in name else limit}\n")
     (tmp_path / "own").write_text("1:cpu:/elsewhere\n0::/job/task\n")
-    monkeypatch.setattr(room, "_MOUNT", tmp_path)
-    monkeypatch.setattr(room, "_OWN_CGROUPS", tmp_path / "own")
+    monkeypatch.setattr(headroom, "_MOUNT", tmp_path)
+    monkeypatch.setattr(headroom, "_OWN_CGROUPS", tmp_path / "own")
 
-    assert room.has_room(room.TO_START) == may_start
-    assert room.has_room(room.TO_STAY) == may_stay
+    assert headroom.has_headroom(headroom.TO_START) == may_start
+    assert headroom.has_headroom(headroom.TO_STAY) == may_stay

@@ -18,7 +18,7 @@ COLUMNS = (
     Column("UP TIME", lambda row: duration(row["up_s"]), optional=WIDE),
     Column("REASON", "reason", prose=True),
 )
-REASON = "the disk of the work directory is full, and no task can start until there is room"
+REASON = "the disk of the work directory is full, and no task can start until there is space"
 ROWS = [
     {"id": "0123456789abcdef-S0", "host": "n10", "state": "active", "used": 1536, "total": 2048, "up_s": 59},
     {"id": "0123456789abcdef-S1", "host": "n9", "state": "lost", "used": 2048, "total": 65536, "up_s": 3600},

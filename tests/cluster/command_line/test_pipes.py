@@ -17,7 +17,7 @@ LINES = 3_000_000
 DISK_MIB = 20
 
 
-def waits_for_room(task: psutil.Process) -> bool:
+def waits_for_space(task: psutil.Process) -> bool:
     """Whether the live file is full. Fails if the file has more than its share of the disk."""
     size_bytes = stored_bytes(Path(task.cwd(), "stdout").stat())
     assert size_bytes < 2 << 20
@@ -36,7 +36,7 @@ def test_even_an_orphan_waits_for_the_reader_and_every_byte_arrives(bare: Cluste
         assert run.stdout is not None
         first = run.stdout.readline()
         task = psutil.Process(int(bare.file("pid").read_text()))
-        until(lambda: waits_for_room(task), "a full file")
+        until(lambda: waits_for_space(task), "a full file")
         if restarts_agent:
             agent.kill()
             agent.start()
@@ -61,7 +61,7 @@ def test_a_run_that_is_ended_waits_neither_for_its_reader_nor_for_its_backlog(ba
             assert run.stdout is not None
             run.stdout.read(1)
             task = psutil.Process(int(bare.file("pid").read_text()))
-            until(lambda: waits_for_room(task), "a full file")
+            until(lambda: waits_for_space(task), "a full file")
             if closes_pipe:
                 run.stdout.close()
             else:

@@ -26,7 +26,7 @@ ANSWERS = {
     "Who leads, and does a master lag?": (r"\* leader", "LAG"),
     "What does a task print?": ("connecting",),
     "Who ordered that?": ("cluster 127.0.0.1", "limits=gpus:2"),
-    "Which host has room?": (r"h1 active .* 0\.[23]/4",),
+    "Which host has free capacity?": (r"h1 active .* 0\.[23]/4",),
     "What runs on this host?": (r"part.1 \d train", r"part.2 \d train"),
     "Which task uses the most memory?": (r"part\.1 .* [KM]iB .*train h1",),
     "Why did a task fail?": (r"pay.0.1 \d pay", "Command exited with status 3", "wrong password"),

@@ -34,9 +34,9 @@ def repository() -> Iterator[str]:
         yield directory
 
 
-def start_host(cluster: Cluster, name: str, room: str, ports: list[int], env: dict[str, str] | None = None) -> None:
+def start_host(cluster: Cluster, name: str, resources: str, ports: list[int], env: dict[str, str] | None = None) -> None:
     ranges = ",".join(f"{port}-{port}" for port in ports)
-    cluster.start_agent(name, resources=f"{room};ports:[{ranges}]", env=env)
+    cluster.start_agent(name, resources=f"{resources};ports:[{ranges}]", env=env)
 
 
 def test_the_shop_keeps_its_orders_through_the_loss_of_a_host(bare: Cluster, repository: str) -> None:

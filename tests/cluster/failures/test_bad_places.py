@@ -109,7 +109,7 @@ def test_only_the_task_that_fills_the_disk_is_ended(bare: Cluster, small_disk: P
     assert row["state"] == "FAILED", row
     assert row["reason"] == "CONTAINER_LIMITATION_DISK", row
     assert "of it in its directory 'logs'" in row["message"], row
-    assert bare.cli("run", "--", "echo", "room").out == "room\n"
+    assert bare.cli("run", "--", "echo", "space").out == "space\n"
     assert bare.rows("agents")[0]["conditions"] == []
     assert bare.task("t.0")["state"] == "RUNNING"
     assert agent.is_alive()

@@ -19,7 +19,7 @@ SECOND_IS_LARGE = "echo said; head -c $((MESOS_ACTOR_INDEX * 30000000 + 1)) /dev
 
 @pytest.fixture
 def disk(bare: Cluster, tmp_path: Path) -> Iterator[Path]:
-    """An agent's disk of 200 MiB, which is full below 10 MiB and has room again at 20 MiB."""
+    """An agent's disk of 200 MiB, which is full below 10 MiB and has space again at 20 MiB."""
     path = tmp_path / "disk"
     path.mkdir()
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=200m,mode=755", "none", path], check=False).returncode:
@@ -41,9 +41,9 @@ def leave_free(disk: Path, free_bytes: int) -> None:
     subprocess.run(["fallocate", "-l", str(shutil.disk_usage(disk).free - free_bytes), disk / "other"], check=True)
 
 
-def fill_until_room_is_made(disk: Path) -> None:
+def fill_until_space_is_made(disk: Path) -> None:
     leave_free(disk, 5 * MIB)
-    until(lambda: shutil.disk_usage(disk).free > 20 * MIB, "the agent has made room")
+    until(lambda: shutil.disk_usage(disk).free > 20 * MIB, "the agent has made space")
     (disk / "other").unlink()
 
 
@@ -60,7 +60,7 @@ def test_small_results_outlast_a_disk_that_another_program_fills(bare: Cluster, 
 @pytest.mark.parametrize("is_declared", [True, False])
 def test_a_lost_result_is_told_and_made_again(bare: Cluster, disk: Path, tmp_path: Path, is_declared: bool) -> None:
     finish(bare, "big", SECOND_IS_LARGE, *(["--output-file", f"r={tmp_path}/r%a"] if is_declared else []))
-    fill_until_room_is_made(disk)
+    fill_until_space_is_made(disk)
 
     assert WHEN_AND_WHY.search(bare.ok("show", "big"))
     for command in ("logs big", "files ls big.1", "files cat big.1 r", *["wait big"] * is_declared):
@@ -89,13 +89,13 @@ def test_a_fetched_result_goes_before_an_older_unfetched_one(bare: Cluster, disk
     for name in ("older", "fetched"):
         finish(bare, name, SECOND_IS_LARGE, "--output-file", f"r={tmp_path}/{name}%a")
     bare.ok("wait", "fetched")
-    fill_until_room_is_made(disk)
+    fill_until_space_is_made(disk)
 
     bare.ok("wait", "older")
     assert "every instance has finished" in bare.cli("submit", "--again", "fetched").err
 
 
-def test_a_launch_whose_files_do_not_fit_gets_room(bare: Cluster, disk: Path, tmp_path: Path) -> None:
+def test_a_launch_whose_files_do_not_fit_gets_space(bare: Cluster, disk: Path, tmp_path: Path) -> None:
     finish(bare, "old", SECOND_IS_LARGE)
     leave_free(disk, 25 * MIB)
     (tmp_path / "input").write_bytes(bytes(30 * MIB))

@@ -351,7 +351,7 @@ def test_a_leader_with_a_full_disk_hands_over_and_stays(bare_masters: Masters, s
     assert masters.cli("run", "--", "echo", "on").out == "on\n"
     assert masters.processes[1].is_alive()
     fill.unlink()
-    until(lambda: masters.weights(of=1) == {"ads": last}, "the one with room again has caught up")
+    until(lambda: masters.weights(of=1) == {"ads": last}, "the one with space again has caught up")
 
 
 # -- started wrongly --------------------------------------------------------------------------------------------------

@@ -41,7 +41,7 @@ def test_many_connections_reach_only_the_jobs_port_and_follow_its_copy(bare: Clu
     with contextlib.ExitStack() as opened:
         many = [opened.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE_S)) for _ in range(70)]
         assert {connection.recv(100) for connection in many} == {first}
-        assert bare.ok("exec", "echo", "--", "echo", "room") == "room\n"
+        assert bare.ok("exec", "echo", "--", "echo", "space") == "space\n"
 
         data = bytes(range(251)) * 20_000
         many[0].sendall(data)

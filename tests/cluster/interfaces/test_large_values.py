@@ -51,7 +51,7 @@ def test_one_file_serves_calls_and_actors_until_its_handle_goes(cluster: Cluster
         until(lambda: not stored(), "the value is released")
 
         for future in [pool.submit(len, array.repeat(2)) for _ in range(5)]:
-            with pytest.raises(OSError, match=r"need 16\.0 MiB.*room for 1[12]\.\d MiB"):
+            with pytest.raises(OSError, match=r"need 16\.0 MiB.*space for 1[12]\.\d MiB"):
                 future.result(LIMIT_S)
         assert pool.submit(len, array).result(LIMIT_S) == len(array)
     until(lambda: not stored(), "the workers have left nothing")

@@ -86,7 +86,7 @@ def test_a_follower_leads_to_the_leader_and_to_its_agents(
     assert {first_byte(one, word, target) for one in names for target in (*names, agent)} == {b"\xff"}
 
 
-def test_one_address_gets_half_of_the_relays_and_closed_ones_make_room() -> None:
+def test_one_address_gets_half_of_the_relays_and_closed_ones_make_space() -> None:
     with contextlib.ExitStack() as opened:
         server = opened.enter_context(socket.create_server(("127.0.0.1", 0)))
         control, _master = map(opened.enter_context, socket.socketpair(type=socket.SOCK_SEQPACKET))

@@ -122,7 +122,7 @@ def test_a_key_hit_by_accident_does_not_end_a_task_that_takes_no_input(
 
 @pytest.mark.slow
 def test_a_command_that_does_not_read_costs_little(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fake, "INPUT_ROOM_BYTES", 0)
+    monkeypatch.setattr(fake, "INPUT_SPACE_BYTES", 0)
     source = Source(numbered(1_000_000), repeatable=True)
     sent = list[int]()
     write = source.batch.write_file

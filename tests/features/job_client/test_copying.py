@@ -333,7 +333,7 @@ def test_a_full_disk_is_named(
     sandbox: SandboxClient, models: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(PartialFile, "write", lambda _self, data: Path("/dev/full").write_bytes(data))
-    with pytest.raises(MesosActorError, match="No space left on device; make room"):
+    with pytest.raises(MesosActorError, match="No space left on device; make space"):
         asyncio.run(copy_out(sandbox, "models/a", str(tmp_path)))
     assert not (tmp_path / "a").exists()
 

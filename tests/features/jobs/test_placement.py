@@ -1,4 +1,4 @@
-"""Tasks are shared out evenly, and none is left out while there is room."""
+"""Tasks are shared out evenly, and none is left out while there is free capacity."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ def offers_of(attributes: list[str]) -> list[Offer]:
 
 
 def shares_of(placement: Placement, offers: list[Offer], capacities: list[int], count: int) -> list[int]:
-    room = [iter([True] * most) for most in capacities]
-    chosen = Counter(placement.choose(offers, count, lambda at: next(room[at], False)))
+    fitting_counts = [iter([True] * most) for most in capacities]
+    chosen = Counter(placement.choose(offers, count, lambda at: next(fitting_counts[at], False)))
     return [chosen[at] for at in range(len(offers))]
 
 
 @given(st.lists(st.integers(0, 20), max_size=8), st.integers(0, 100))
-def test_tasks_are_spread_as_evenly_as_the_room_allows(capacities: list[int], count: int) -> None:
+def test_tasks_are_spread_as_evenly_as_the_capacity_allows(capacities: list[int], count: int) -> None:
     shares = shares_of(Placement(), offers_of([""] * len(capacities)), capacities, count)
 
     assert sum(shares) == min(count, sum(capacities))

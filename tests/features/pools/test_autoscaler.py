@@ -97,7 +97,7 @@ def test_pools_fill_by_priority_and_gpus_are_not_rented_for_their_cpus() -> None
 
 
 @pytest.mark.slow
-def test_a_service_on_every_host_takes_room_and_keeps_no_host() -> None:
+def test_a_service_on_every_host_takes_capacity_and_keeps_no_host() -> None:
     sim = with_pool()
     submit(sim, "service", {"name": "logs", "command": ["sleep", "9999"], "cpus": 1, "every_host": True})
     sim.run(10)
@@ -113,7 +113,7 @@ def test_a_service_on_every_host_takes_room_and_keeps_no_host() -> None:
     ("group", "hosts"),
     [({"gpus": 1}, 2), ({"gpus": 1, "cpus": 2}, 0), ({"gpus": 1, "exclusive": True}, 2), ({"exclusive": True}, 2)],
 )
-def test_no_host_is_rented_for_room_that_a_service_on_every_host_will_take(group: Any, hosts: int) -> None:
+def test_no_host_is_rented_for_capacity_that_a_service_on_every_host_will_take(group: Any, hosts: int) -> None:
     sim = with_pool()
     apply(sim, name="gpu", resources="cpus:2;mem:1024;gpus:2")
     submit(sim, "service", {"name": "logs", "command": ["sleep", "9999"], "cpus": 1, "every_host": True})

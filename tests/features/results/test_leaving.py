@@ -305,7 +305,7 @@ def test_only_the_team_reads_saved_results() -> None:
 
 
 @pytest.mark.parametrize("dies", [False, True])
-def test_results_without_room_hold_the_host_until_their_loss_is_named(dies: bool) -> None:
+def test_results_without_space_hold_the_host_until_their_loss_is_named(dies: bool) -> None:
     sim = cluster(1, master={"results_max_bytes": 1 << 20})
     first, _ = leave_results(sim)
     assert "a drain would save" in ask(sim, MarkAgentGone(ID, first["agent_id"], ()), "cluster").text

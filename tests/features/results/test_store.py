@@ -25,7 +25,7 @@ def db() -> Iterator[sqlite3.Connection]:
 
 
 def save(store: ResultStore, name: str, team: str = "", now_us: int = 0, size_bytes: int = 10_000) -> str:
-    """Save a piece that takes a quarter of the room, and return why it is refused."""
+    """Save a piece that takes a quarter of the space, and return why it is refused."""
     answer = FileData(OperationId(""), 0, size_bytes, bytes(10_000))
     piece = ResultPiece(JOB, ContainerId(name), "f", 0, answer, FrameworkInfo(""), "log" not in name, team)
     return store.save(AGENT, [piece], now_us, 44_000).get(piece.container_id, "")
@@ -35,7 +35,7 @@ def has(store: ResultStore, name: str, offset_bytes: int = 0, agent_id: AgentId 
     return store.find(ReadFile(ContainerId(name), JOB, "f", offset_bytes, 1, agent_id=agent_id)) is not None
 
 
-def test_the_oldest_logs_make_room_and_files_only_expire(db: sqlite3.Connection) -> None:
+def test_the_oldest_logs_make_space_and_files_only_expire(db: sqlite3.Connection) -> None:
     store = ResultStore(db)
     for now_us, name in enumerate(["a", "log1", "log2", "b", "c"]):
         assert not save(store, name, now_us=now_us)

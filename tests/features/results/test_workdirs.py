@@ -146,7 +146,7 @@ def test_a_workdir_is_collected_only_when_no_job_needs_it(kind: JobKind) -> None
     assert copies(sim, first) == copies(sim, latest) == 0
 
 
-def test_a_workdir_is_stored_once_and_an_unused_one_makes_room() -> None:
+def test_a_workdir_is_stored_once_and_an_unused_one_makes_space() -> None:
     sim = cluster(1, master={"results_max_bytes": 400_000})
     question = SendWorkdir(ID, "*", upload().workdir)
     assert ask(sim, question).reason == "incomplete"

@@ -100,12 +100,12 @@ def test_values_arrive_through_lost_frames_and_a_crash(seed: int) -> None:
 
 
 def test_mistakes_fail_only_their_call(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(MemoryStore, "room_bytes", lambda *_: 1 << 20)
+    monkeypatch.setattr(MemoryStore, "free_bytes", lambda *_: 1 << 20)
     with InProcessCluster() as actors:
         keeper = actors.spawn(Keeper)
         handle = actors.put([1])
 
-        with pytest.raises(Rejected, match=r"need 2\.0 MiB.*room for 1\.0 MiB"):
+        with pytest.raises(Rejected, match=r"need 2\.0 MiB.*space for 1\.0 MiB"):
             keeper.ask(Keeper.check, bytes(2 << 20)).result()
         with pytest.raises(Rejected, match="Expected `bytes`, got `list`"):
             keeper.ask(Keeper.check, handle).result()

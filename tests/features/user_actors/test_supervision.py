@@ -179,7 +179,7 @@ def test_an_actor_waits_for_an_agent_that_suits_it_and_says_why() -> None:
 
 
 @pytest.mark.parametrize("options", [{"cpus": 100}, {"mem": 1e7}, {"gpus": 1}])
-def test_an_actor_that_no_host_can_hold_is_told_from_one_that_waits_for_room(options: Any) -> None:
+def test_an_actor_that_no_host_can_hold_is_told_from_one_that_waits_for_capacity(options: Any) -> None:
     sim = cluster(agents=1)
     actors = sim.actors()
     actors.spawn(Ledger, cpus=4).ask(Ledger.read).result()
@@ -198,12 +198,12 @@ def test_advice_on_waiting_follows_the_hosts_that_a_pool_could_start() -> None:
     fitting, large = actors.spawn(Ledger, cpus=8), actors.spawn(Ledger, cpus=20)
     sim.run(12)
 
-    assert "no host has room for it yet" in actors.info(fitting).reason
+    assert "no host has capacity for it yet" in actors.info(fitting).reason
     assert "no host has 20 cpus: the largest has 16 cpus" in actors.info(large).reason
 
     pool_cluster.apply(sim, resources="cpus:32;mem:1024", boot_timeout="10m")
     sim.run(35)
-    assert "no host has room for it yet" in actors.info(large).reason
+    assert "no host has capacity for it yet" in actors.info(large).reason
 
 
 def test_shared_actors_use_one_process_and_crash_alone() -> None:

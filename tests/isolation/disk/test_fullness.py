@@ -1,4 +1,4 @@
-"""When a disk is full, and when it has room again."""
+"""When a disk is full, and when it has space again."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MIB, GIB = 1 << 20, 1 << 30
         (2 * GIB, "space", ("", 0)),
     ],
 )
-def test_a_disk_is_full_below_one_mark_and_has_room_above_the_other(
+def test_a_disk_is_full_below_one_mark_and_has_space_above_the_other(
     free_bytes: int, before: Lacking, found: tuple[str, int]
 ) -> None:
     assert lacking(Space(100 * GIB, free_bytes), GIB, before) == found

@@ -64,7 +64,7 @@ def test_growth_beyond_the_limit_ends_the_users_tasks_also_after_a_restart(tmp_p
     assert host.survivors() == ["bob"]
 
     home = host.launch("alice")
-    assert host.survivors() == ["alice", "bob"]  # she may be making room
+    assert host.survivors() == ["alice", "bob"]  # she may be making space
     Path(home, "more").write_bytes(os.urandom(10_000))
     assert host.survivors() == ["bob"]
 

@@ -72,7 +72,7 @@ def bench(tmp_path: Path) -> Bench:
     return Bench(tmp_path)
 
 
-def test_a_full_disk_is_told_until_there_is_room(bench: Bench) -> None:
+def test_a_full_disk_is_told_until_there_is_space(bench: Bench) -> None:
     assert bench.after(10) == []
     bench.free_bytes = GIB // 2
 
@@ -134,7 +134,7 @@ def test_with_no_byte_free_the_reserve_is_given_up_and_made_again_later(bench: B
     assert bench.reserve.pieces == PIECES
     bench.free_bytes = GIB // 2
     bench.after(3)
-    assert bench.reserve.pieces == PIECES  # there is room for records still
+    assert bench.reserve.pieces == PIECES  # there is space for records still
     bench.free_bytes = 0
     bench.after(3)
     assert 0 < bench.reserve.pieces < PIECES

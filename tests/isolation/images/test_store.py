@@ -161,7 +161,7 @@ def test_zstd_in_frames_with_others_between_them(store: ImageStore) -> None:
     store.add(MemorySource(BASE, blobs={BASE: skipped.join([*frames, b""])}), "app")
 
 
-def test_room_reserved_in_zeros_is_no_bomb_and_takes_none(store: ImageStore, tmp_path: Path) -> None:
+def test_space_reserved_in_zeros_is_no_bomb_and_takes_none(store: ImageStore, tmp_path: Path) -> None:
     reserved = archive(member("data", b"x" + bytes(80 << 20)))
     plan = store.hold(store.add(MemorySource(reserved, blobs={reserved: gzip.compress(reserved)}), "app").image_id, "c")
 
@@ -439,7 +439,7 @@ def test_unused_images_of_every_team_give_way(tmp_path: Path, monkeypatch: pytes
     assert all(store.find("used") and not store.find("unused") for store in caches.all())
 
 
-def test_complete_layers_outlast_a_failed_pull_until_room_is_needed(store: ImageStore, tmp_path: Path) -> None:
+def test_complete_layers_outlast_a_failed_pull_until_space_is_needed(store: ImageStore, tmp_path: Path) -> None:
     for max_bytes, is_kept in ((1 << 30, True), (0, False)):
         with pytest.raises(ImageError):
             store.add(MemorySource(BASE, UPPER, blobs={UPPER: b"damaged"}), "app")

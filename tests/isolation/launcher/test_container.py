@@ -21,7 +21,7 @@ def pipe() -> Iterator[InputPipe]:
         made.started()
 
 
-def test_a_full_pipe_takes_what_it_has_room_for_and_the_rest_later(pipe: InputPipe) -> None:
+def test_a_full_pipe_takes_what_it_has_space_for_and_the_rest_later(pipe: InputPipe) -> None:
     data = bytes(range(256)) * 8_192  # 2 MiB, more than any pipe has by default
     arrived = b""
 

@@ -68,7 +68,7 @@ def test_the_exit_follows_the_last_byte(real: RealBench, make_launch: Launch, en
 
 
 @pytest.mark.parametrize("how", ["released", "moved", "removed"])
-def test_a_task_does_not_wait_for_room_that_nobody_makes(real: RealBench, make_launch: Launch, how: str) -> None:
+def test_a_task_does_not_wait_for_space_that_nobody_makes(real: RealBench, make_launch: Launch, how: str) -> None:
     task = FullTask(real, make_launch, f"head -c {100 * READ_BYTES} /dev/zero")
     task.go()
 

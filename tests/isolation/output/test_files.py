@@ -244,7 +244,7 @@ def test_a_full_disk_changes_nothing(stream: Stream, monkeypatch: pytest.MonkeyP
     assert stream.check() == 0
 
 
-def test_room_for_a_copy_is_made_by_the_oldest(stream: Stream, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_space_for_a_copy_is_made_by_the_oldest(stream: Stream, monkeypatch: pytest.MonkeyPatch) -> None:
     for _ in range(3):
         stream.write(FILE_BYTES + 8)
         stream.files.rotate(FILE_BYTES, 3)

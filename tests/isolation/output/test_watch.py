@@ -242,7 +242,7 @@ def test_an_unsupported_file_system_is_reported_once(bench: Bench, monkeypatch: 
     assert [event for event, _ in bench.inner.logged] == ["output_not_bounded"]
 
 
-def test_a_disk_without_room_is_tried_again_later(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_disk_without_space_is_tried_again_later(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*arguments: Any) -> int:
         raise OSError(28, "No space left on device")
 
@@ -268,7 +268,7 @@ def published_capacity(bench: Bench) -> int | None:
 
 
 @pytest.mark.parametrize("cause", ["kill", "no cutting", "hard link", "large blocks"])
-def test_a_task_is_released_if_its_reader_cannot_make_room(
+def test_a_task_is_released_if_its_reader_cannot_make_space(
     bench: Bench, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
     bench.launch(output=ATTACHED)

@@ -135,5 +135,5 @@ class Store:
         yield judge_writes("etcd", report)
         pause = f"the longest pause was {report['pause_s']:.0f} s"
         yield Claim(holds=True, text=f"etcd takes writes in the evening, and its {MEMBERS} members are ready; {pause}")
-        # The judge learns from the history which room the members took, and that needs their ends.
+        # The judge learns from the history which capacity the members took, and that needs their ends.
         self._owner.run("mesos-actor cancel etcd --timeout 3m")

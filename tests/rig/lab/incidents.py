@@ -76,7 +76,7 @@ def move_volume(premises: Premises) -> Generator[None]:
         ended = owner.attempt(line)
         if "add --new-ports" in ended.stderr:  # a member of etcd keeps the same port there
             ended = owner.attempt(f"{line} --new-ports")
-        if "make room there first" in ended.stderr:
+        if "free up capacity there first" in ended.stderr:
             return False
 
         assert ended.returncode == 0, f"status {ended.returncode}: {ended.stderr}"
@@ -86,7 +86,7 @@ def move_volume(premises: Premises) -> Generator[None]:
 
     # A move is refused while its hosts are finding a new leader, and the incident before this one has ended a leader.
     wait_until(are_hosts_back, "the hosts have found the leader", RECOVERY_S, pause_s=1)
-    wait_until(try_next_host, "a host has room for the database", LONGEST_JOB_S, pause_s=5)
+    wait_until(try_next_host, "a host has capacity for the database", LONGEST_JOB_S, pause_s=5)
     yield
 
 

@@ -42,7 +42,7 @@ MODELS = {
 CHECKPOINTS = 16
 CHECKPOINT_MIB = 512
 FREE_BYTES = 1_400 << 20
-"""An agent makes room below 1 GiB, so the training's image does not fit beside the old checkpoints."""
+"""An agent makes space below 1 GiB, so the training's image does not fit beside the old checkpoints."""
 
 
 class Model(NamedTuple):
@@ -164,7 +164,7 @@ def _fill_disks(premises: Premises) -> None:
 
 
 def check_past(premises: Premises) -> Iterator[Claim]:
-    """The history must still have the whole year. Old checkpoints must have made room, and their owner be told so."""
+    """The history must still have the whole year. Old checkpoints must have made space, and their owner be told so."""
     # Without an end of the period, since a copied job's request still has the time of its model.
     line = "sacct --allusers -X -n -P -o JobName,State -S now-370days --name regression"
     found = Counter(premises.operator.run(line).splitlines())
@@ -184,5 +184,5 @@ def check_past(premises: Premises) -> Iterator[Claim]:
             elif "checkpoint" not in listed.stdout:
                 unexplained.append(f"old-{agent.name}.{index}: {listed.stderr}")
 
-    text = f"{removed} old checkpoints have made room on full disks, and {len(unexplained)} are gone without a reason"
+    text = f"{removed} old checkpoints have made space on full disks, and {len(unexplained)} are gone without a reason"
     yield Claim(removed > 0 and not unexplained, "\n    ".join([text, *unexplained[:3]]))

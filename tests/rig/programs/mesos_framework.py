@@ -19,7 +19,7 @@ from typing import Any
 from pymesos import MesosSchedulerDriver  # pyright: ignore[reportMissingImports]
 
 AMOUNTS = {"cpus": 2, "mem": 64}
-"""A full cluster frees one cpu at a time, so room must gather for such a task."""
+"""A full cluster frees one cpu at a time, so capacity must gather for such a task."""
 FAILOVER_S = 300
 SILENCE_S = 40
 """A master sends a heartbeat every 15 s."""

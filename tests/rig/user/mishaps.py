@@ -11,7 +11,7 @@ from tests.rig.premises import Premises
 from tests.rig.user.office import PATIENCE_S, Office
 
 REGISTRY_BYTES = 1_200_000
-"""Each person's room in the registry. It is small, so that a few large jobs stand in for two weeks."""
+"""Each person's space in the registry. It is small, so that a few large jobs stand in for two weeks."""
 BALLAST_BYTES = 200_000
 
 

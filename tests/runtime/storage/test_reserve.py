@@ -40,11 +40,11 @@ def test_a_small_file_is_written_whole_or_not_at_all(tmp_path: Path, monkeypatch
     kept, path = Reserve(tmp_path / "reserve", 1 << 20), tmp_path / "port"
     kept.write(path, "5051")
     assert kept.allocate()
-    room = [0]
+    space = [0]
 
     def write_text(self: Path, text: str) -> int:
-        if not room.pop():
-            room.append(1)
+        if not space.pop():
+            space.append(1)
             raise OSError(28, "No space left on device")
         return self.write_bytes(text.encode())
 
@@ -53,14 +53,14 @@ def test_a_small_file_is_written_whole_or_not_at_all(tmp_path: Path, monkeypatch
     assert path.read_text() == "5052"
     assert kept.pieces == PIECES - 1
 
-    room[:] = [0]
+    space[:] = [0]
     with pytest.raises(DiskFull, match=r"port: the disk is full; free some space"):
         kept.write(path, "5053")
     assert path.read_text() == "5052"
     assert [one.name for one in tmp_path.iterdir() if one.name.startswith("port")] == ["port"]
 
 
-def test_only_want_of_room_is_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_want_of_space_is_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert not reserve.is_full(tmp_path)
     for number, full in ((28, True), (122, True), (5, False), (30, False)):
 

@@ -196,14 +196,14 @@ def test_a_principal_sees_its_own_rows_and_those_of_its_roles() -> None:
 
 
 def test_a_follower_that_cannot_write_is_a_condition_until_it_has_caught_up(monkeypatch: Any) -> None:
-    def check_room() -> None:
-        raise OSError("no room")
+    def check_space() -> None:
+        raise OSError("no space")
 
     sim = cluster(agents=1, masters=3, master=KEEP)
     sim.until(lambda: sim.leading() is not None)
     follower = next(master for master in sim.masters if not master.leads)
     with monkeypatch.context() as patch:
-        patch.setattr(follower._history, "check_room", check_room)
+        patch.setattr(follower._history, "check_space", check_space)
         mine = submit(sim, 2, 1)
         sim.until(lambda: mine.ended)
         sim.settle()

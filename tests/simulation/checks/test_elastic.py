@@ -37,7 +37,7 @@ def test_a_newcomer_gets_half_after_the_minimum_age_and_the_grace(roles: tuple[s
 
 
 @pytest.mark.parametrize("earlier_calls", [0, 1])
-def test_python_calls_get_room_whether_or_not_they_have_an_idle_worker(earlier_calls: int) -> None:
+def test_python_calls_get_capacity_whether_or_not_they_have_an_idle_worker(earlier_calls: int) -> None:
     world = LaneWorld(agents=2)
     world.submit(earlier_calls)
     world.sim.run(3)
@@ -88,7 +88,7 @@ def test_no_job_waits_for_ever_beside_a_service_that_has_scaled_up(
     assert scene.running(3 * SETTLED_S)["train"] == scene.launches["train"] == count
 
 
-def test_a_gang_above_its_share_gets_room_from_a_preemptible_batch_when_it_is_overdue() -> None:
+def test_a_gang_above_its_share_gets_capacity_from_a_preemptible_batch_when_it_is_overdue() -> None:
     scene = Scene(4, overdue_after_ms=60_000)
     scene.job("ann", 20, preemptible=True)
     scene.job("bob", 4, gang=True)
@@ -161,7 +161,7 @@ def test_the_largest_shares_are_preempted_first() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("cpus", [1, 2])
-def test_past_use_does_not_hand_the_room_back(cpus: int) -> None:
+def test_past_use_does_not_hand_the_capacity_back(cpus: int) -> None:
     scene = Scene(4, fair_share_half_life_ms=60_000)
     scene.job("bob", 4, run_s=100)
     scene.sim.run(101)
@@ -183,7 +183,7 @@ def test_tasks_of_different_ages_do_not_wait_for_each_others_grace() -> None:
 
 
 @pytest.mark.parametrize(("cpus", "wanted", "victims"), [(2, 2, 1), (2, 8, 2), (4, 4, 1), (4, 99, 2)])
-def test_a_large_victim_makes_room_for_several_small_tasks(cpus: int, wanted: int, victims: int) -> None:
+def test_a_large_victim_frees_capacity_for_several_small_tasks(cpus: int, wanted: int, victims: int) -> None:
     scene = Scene(cpus, cpus, cpus, cpus)
     scene.job("ann", 4, preemptible=True, cpus=cpus)
     scene.sim.run(MIN_AGE_S)
@@ -253,7 +253,7 @@ def test_a_service_yields_down_to_its_present_minimum_and_grows_again() -> None:
 def test_an_update_ends_although_a_newcomer_takes_half(
     update: dict[str, Any], update_age_s: int, is_service: bool
 ) -> None:
-    """A replacement may take preemptible room, and fair share takes that room back. The two must not take turns."""
+    """A replacement may take preemptible capacity, and fair share takes that capacity back. The two must not take turns."""
     scene = Scene(6)
     service = submit(scene.sim, "service", scaling(1))
     assert scene.running(MIN_AGE_S) == {"web": 6}
@@ -272,7 +272,7 @@ def test_an_update_ends_although_a_newcomer_takes_half(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("keys", [{}, {"scale_down": "highest"}], ids=str)
-def test_a_preempted_replacement_costs_one_copy_beside_a_batch_that_keeps_its_room(keys: dict[str, Any]) -> None:
+def test_a_preempted_replacement_costs_one_copy_beside_a_batch_that_keeps_its_capacity(keys: dict[str, Any]) -> None:
     scene = Scene(6)
     service = submit(scene.sim, "service", {**scaling(1), **keys})
     scene.sim.run(MIN_AGE_S)
@@ -293,7 +293,7 @@ def test_a_preempted_replacement_costs_one_copy_beside_a_batch_that_keeps_its_ro
 def test_a_rollout_ends_although_the_service_has_no_copy_to_give_up(
     cpus: int, copies: int, parallel: int, is_rollback: bool
 ) -> None:
-    """The service's share has no room for a replacement, and the other service would never end."""
+    """The service's share has no capacity for a replacement, and the other service would never end."""
     scene = Scene(cpus)
     spec = scaling(copies) | {"update": {"healthy_after": "20s", "parallel": parallel, "max_failures": 1}}
     spec["scale"]["max"] = copies
@@ -331,7 +331,7 @@ def test_a_preempted_replacement_does_not_wait_for_the_metric() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_a_rollback_ends_although_spare_copies_have_filled_its_room(order: str) -> None:
+def test_a_rollback_ends_although_spare_copies_have_filled_its_capacity(order: str) -> None:
     scene = Scene(6, masters=3)
     spec = scaling(1) | {"update": {"healthy_after": "20s", "max_failures": 1, "order": order}}
     service = submit(scene.sim, "service", spec)
@@ -376,7 +376,7 @@ def test_a_rollback_that_has_failed_for_a_while_preempts_again_after_a_pause(mon
 
 @pytest.mark.slow
 @pytest.mark.parametrize("canaries", [1, 2, 3])
-def test_a_service_that_fills_the_cluster_makes_room_for_all_its_canaries(canaries: int) -> None:
+def test_a_service_that_fills_the_cluster_frees_capacity_for_all_its_canaries(canaries: int) -> None:
     scene = Scene(6)
     service = submit(scene.sim, "service", scaling(1))
     scene.sim.run(25)
@@ -419,7 +419,7 @@ def test_a_service_yields_beside_a_planned_start() -> None:
     assert scene.running(15) == {"wide": 1, "later": 1, "web": 2, "bob": 2}
 
 
-def test_a_planned_start_keeps_its_room() -> None:
+def test_a_planned_start_keeps_its_capacity() -> None:
     scene = Scene(5)
     scene.job("first", 1, cpus=2, run_s=20, time_limit=21)
     scene.job("ann", 2, run_s=20, time_limit=21, preemptible=True)

@@ -194,7 +194,7 @@ def test_a_new_leader_does_not_end_the_wait_of_a_gang_whose_first_host_has_just_
     assert repeats(sim) == []
 
 
-def test_a_gang_starts_over_as_soon_as_there_is_room_for_the_missing_rank() -> None:
+def test_a_gang_starts_over_as_soon_as_there_is_capacity_for_the_missing_rank() -> None:
     sim = gang_on_two_hosts("cpus:1")
     sim.faults.crash("agent1", at_s=CUT_S, machine=True)
 
@@ -219,7 +219,7 @@ def test_the_ranks_of_a_gang_do_not_wait_for_a_dead_host_for_ever() -> None:
 
 
 def busy_hosts(**keys: Any) -> SimCluster:
-    """Three hosts that are half full, so that the first to return has room for the work of the others."""
+    """Three hosts that are half full, so that the first to return has capacity for the work of the others."""
     sim = hosts()
     for _ in range(3):
         sim.add_agent("cpus:4;mem:1024", **keys)

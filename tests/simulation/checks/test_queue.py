@@ -141,7 +141,7 @@ def test_all_that_a_gang_frees_counts_for_backfill() -> None:
 
 
 @pytest.mark.slow
-def test_room_that_was_kept_is_not_lost_to_a_newcomer_or_a_new_leader() -> None:
+def test_capacity_that_was_kept_is_not_lost_to_a_newcomer_or_a_new_leader() -> None:
     queue = Queue("cpus:1", "cpus:1", masters=3)
     queue.job("first", 30, limit_s=40)
     queue.job("wide", 10, instances=2, gang=True)
@@ -162,7 +162,7 @@ def test_nothing_is_kept_for_a_job_that_would_wait_for_a_service() -> None:
     assert queue.order(3) == "web small"
 
 
-def test_a_failed_copy_returns_to_room_that_is_kept() -> None:
+def test_a_failed_copy_returns_to_capacity_that_is_kept() -> None:
     queue = Queue("cpus:3")
     queue.job("first", 99, limit_s=100)
     queue.service("web", 10)
@@ -211,7 +211,7 @@ def test_a_task_without_a_limit_is_awaited_if_its_owners_tasks_run_that_long(mon
     assert queue.starts(28) == {"usual": 0, "wide": 40, "long": 50}
 
 
-def test_a_distant_end_that_a_plan_does_not_need_makes_no_room_spare() -> None:
+def test_a_distant_end_that_a_plan_does_not_need_makes_no_capacity_spare() -> None:
     queue = Queue("cpus:4")
     queue.job("unlimited", 10, cpus=2)
     queue.job("distant", 999, limit_s=1_000)
@@ -262,7 +262,7 @@ def test_each_partition_has_its_own_planned_start() -> None:
 
 
 @pytest.mark.parametrize("limit_s", [0, 21])
-def test_room_in_a_quota_is_kept_too_and_costs_other_roles_nothing(limit_s: int) -> None:
+def test_capacity_in_a_quota_is_kept_too_and_costs_other_roles_nothing(limit_s: int) -> None:
     queue = Queue("cpus:4")
     set_quotas(queue.sim, quota("lab", limits="cpus:2"))
     queue.job("first", 20, limit_s, role="lab")

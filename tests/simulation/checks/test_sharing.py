@@ -429,12 +429,12 @@ def test_limits_of_a_principal() -> None:
 # -- planted bugs
 
 PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
-    (a_guarantee_is_kept_free, "quotas-hold: .* above", Meter, "room", lambda self, depth=0: 1 << 40),
+    (a_guarantee_is_kept_free, "quotas-hold: .* above", Meter, "free_capacity", lambda self, depth=0: 1 << 40),
     (
         a_guarantee_is_kept_free,
         "quotas-hold: .* guarantees need",
         Meter,
-        "room",
+        "free_capacity",
         lambda m, depth=0: m.limit - m.consumed,
     ),
     (

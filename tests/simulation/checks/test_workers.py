@@ -125,7 +125,7 @@ def test_workers_outlast_an_outage_of_their_drivers_host(has_failover: bool) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("hosts", "within_s"), [(6, 45), (4, 345)])
-def test_a_lost_driver_starts_again_in_free_room_or_later_in_that_of_its_workers(hosts: int, within_s: int) -> None:
+def test_a_lost_driver_starts_again_in_free_capacity_or_later_in_that_of_its_workers(hosts: int, within_s: int) -> None:
     scene = Scene(*[1] * hosts)
     cut_off_driver(scene, for_s=1_000)
 
@@ -149,7 +149,7 @@ def test_all_ends_well_whenever_a_leader_or_a_host_is_lost(seed: int) -> None:
 
 
 @pytest.mark.parametrize(("cpus", "limit", "is_stuck"), [(2, 9, True), (4, 2, True), (3, 9, False)])
-def test_status_names_drivers_that_hold_each_others_room(cpus: int, limit: int, is_stuck: bool) -> None:
+def test_status_names_drivers_that_hold_each_others_capacity(cpus: int, limit: int, is_stuck: bool) -> None:
     scene = Scene(cpus)
     set_quotas(scene.sim, quota("a", "", f"cpus:{limit}"))
     drivers = [scene.job("ann", role="a") for _ in range(2)]

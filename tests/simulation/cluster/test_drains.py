@@ -65,7 +65,7 @@ def test_a_service_keeps_all_copies_through_a_drain_and_crashes(seed: int) -> No
         ({}, {"force": True}, 4),
     ],
 )
-def test_without_room_a_drain_stops_at_the_minimum(fields: Any, how: Any, left: int) -> None:
+def test_without_free_capacity_a_drain_stops_at_the_minimum(fields: Any, how: Any, left: int) -> None:
     sim = start()
     serve(sim, 8, **fields)
 

@@ -16,7 +16,7 @@ SHIPPER = {"name": "shipper", "every_host": True, "command": ["sleep", "99999"],
 
 
 def busy_cluster(hosts: int = 1, **fields: Any) -> SimCluster:
-    """Each host has two such services, and three tasks of a batch that waits for more room."""
+    """Each host has two such services, and three tasks of a batch that waits for more capacity."""
     sim = cluster(hosts)
     sim.run(3)
     submit(sim, "service", SHIPPER | fields)

@@ -44,11 +44,11 @@ class Settler(Framework):
         self.hosts_to_leave: list[int] = []
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        room = reserve(Resources.of(cpus=1, mem=64), "store")
+        reserved = reserve(Resources.of(cpus=1, mem=64), "store")
         disk = reserve(Resources.of(disk=100), "store")
         volume = create_volume(disk.result, "data", "data")
-        launch = Launch((command_task("t", "sleep 1000", room.result + volume.result),))
-        self.accept(offers, operations=[] if self.offers else [room, disk, volume, launch])
+        launch = Launch((command_task("t", "sleep 1000", reserved.result + volume.result),))
+        self.accept(offers, operations=[] if self.offers else [reserved, disk, volume, launch])
         self.offers += offers
 
     def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:

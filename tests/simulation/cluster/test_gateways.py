@@ -116,7 +116,7 @@ def test_a_lost_end_is_told_when_its_host_is_given_up(
     assert "TASK_LOST" not in states
 
 
-def test_a_reconciliation_without_room_is_repeated_as_an_implicit_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_reconciliation_without_space_is_repeated_as_an_implicit_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reconciliation, "MAX_QUESTIONS", 0)
     client = Client().subscribe().launch()
     assert not client.call("RECONCILE", tasks=[{"task_id": {"value": "t"}}]).all("UPDATE")
@@ -235,7 +235,7 @@ def test_the_calls_that_subscriptions_keep_are_limited_together(monkeypatch: pyt
     assert client.disconnect().subscribe(webui_url="x" * 20_000, id=None).seen[0]["status"] == 200
 
 
-def test_calls_do_not_pile_up_while_the_leader_has_no_room_for_a_frameworks_new_info(
+def test_calls_do_not_pile_up_while_the_leader_has_no_space_for_a_frameworks_new_info(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     started = create_autospec(HttpFramework.on_start, side_effect=HttpFramework.on_start)

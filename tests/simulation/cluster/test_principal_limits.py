@@ -85,8 +85,8 @@ def test_a_key_exceeds_its_memory_by_one_item_at_most_and_another_has_its_own(na
 def test_the_counts_of_a_key_are_finite_by_default() -> None:
     limits = PrincipalLimits((sim := cluster(agents=0)).leader.cluster, sim.leader.offers)
 
-    assert limits.task_room(Principal("eve")) == 200_000
-    assert limits.task_room(Principal("cluster")) == NO_LIMIT
+    assert limits.tasks_left(Principal("eve")) == 200_000
+    assert limits.tasks_left(Principal("cluster")) == NO_LIMIT
 
 
 def test_why_names_the_limit_that_withholds_offers() -> None:
@@ -120,7 +120,7 @@ def test_a_key_at_its_limit_keeps_only_a_brief_history_of_each_task() -> None:
     assert sum(len(change[3]) for task in framework.tasks.values() for change in task.history) <= 3_000
 
 
-def test_updates_that_found_no_room_arrive_once_there_is_some() -> None:
+def test_updates_that_found_no_space_arrive_once_there_is_some() -> None:
     sim = attacked("updates")
     (eve,) = sim.leader.cluster.frameworks.values()
     assert sum(len(task.waiting) for task in eve.tasks.values()) == 3
@@ -129,7 +129,7 @@ def test_updates_that_found_no_room_arrive_once_there_is_some() -> None:
     sim.until(lambda: sum(len(task.waiting) for task in eve.tasks.values()) == 9, 120)
 
 
-def test_a_batch_ends_although_its_key_has_room_for_few_tasks_at_once() -> None:
+def test_a_batch_ends_although_its_key_has_space_for_few_tasks_at_once() -> None:
     sim = among_teams(1, max_task_bytes_per_principal=400)
 
     assert outcome(sim, submit(sim, 8, 0.1, "lab", by="eve", cpus=0.1), 30) == "finished"

@@ -30,7 +30,7 @@ LARGE = Resources.of(cpus=3, mem=32)
 
 class Relauncher(Actor):
     """Runs a short task, and 11 s after its end acknowledges that and launches a long one with the same id. Then it
-    launches one more, if there seems to be room."""
+    launches one more, if there seems to be capacity."""
 
     def __init__(self, master: Address) -> None:
         self.master, self.framework_id = master, FrameworkId("")

@@ -12,7 +12,7 @@ from mesos_actor.simulation.world.faults import FullDisk
 
 @pytest.mark.slow
 @pytest.mark.parametrize("start_s", [2, 14])
-def test_it_spawns_again_once_the_masters_disk_has_room(start_s: int) -> None:
+def test_it_spawns_again_once_the_masters_disk_has_space(start_s: int) -> None:
     full_disk = FullDisk("master", SECOND_US, 20 * SECOND_US)
     trial = Trial(
         shape=ClusterShape(masters=1, agents=1), work=(UseActors(start_s * SECOND_US, calls=2),), faults=(full_disk,)

@@ -133,7 +133,7 @@ def test_a_copy_with_nowhere_to_go_runs_until_the_deadline(fields: Any) -> None:
     assert fewest(sim, 15) == 0
 
 
-def test_a_copy_that_stops_first_moves_as_soon_as_there_is_room() -> None:
+def test_a_copy_that_stops_first_moves_as_soon_as_there_is_free_capacity() -> None:
     sim = start(1)
     serve(sim, 2, update={"order": "stop-first"})
     drain(sim, deadline_ms=600_000)

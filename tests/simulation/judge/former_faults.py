@@ -18,7 +18,7 @@ def outage_restarts_work() -> SimCluster:
     return sim
 
 
-def copy_loses_its_room() -> SimCluster:
+def copy_loses_its_capacity() -> SimCluster:
     """A database crashes once, and a waiting batch takes its cpu during the back-off."""
     sim = hosts("cpus:1")
     sim.play([service(0, "db"), batch(5, "long", 1_000, user="bo"), workload.CrashTask(10 * SECOND_US, "db")])
@@ -26,7 +26,7 @@ def copy_loses_its_room() -> SimCluster:
 
 
 def host_lost_with_leader() -> SimCluster:
-    """A copy's host dies together with the leader. The other host has room."""
+    """A copy's host dies together with the leader. The other host has free capacity."""
     sim = hosts("cpus:1")
     sim.play([service(0, "web"), workload.AddAgent(5 * SECOND_US)])
     sim.faults.crash("agent-0", at_s=10, machine=True)
@@ -76,7 +76,7 @@ def preemption_in_vain() -> SimCluster:
 
 
 def needless_victim() -> SimCluster:
-    """Two urgent tasks fit in the room of one large victim, and a small one is killed too."""
+    """Two urgent tasks fit in the capacity of one large victim, and a small one is killed too."""
     sim = hosts("cpus:3")
     urgent = batch(20, "urgent", 30, instances=2, priority=2)
     sim.play([batch(0, "small", 200), batch(1, "large", 200, cpus=2, priority=1), urgent])
@@ -94,7 +94,7 @@ def no_plan_for_a_port() -> SimCluster:
 
 
 def preempts_past_a_plan() -> SimCluster:
-    """A wide job waits for a running task's end. A later job preempts a third one, and takes the wide job's room."""
+    """A wide job waits for a running task's end. A later job preempts a third one, and takes the wide job's capacity."""
     sim = hosts("cpus:4")
     first = batch(0, "first", 100, time_limit=110, cpus=2)
     low = batch(1, "low", 100, time_limit=110, priority=-1)
@@ -113,7 +113,7 @@ def preemptions_in_a_circle() -> SimCluster:
     return sim
 
 
-def preempted_copy_takes_other_room() -> SimCluster:
+def preempted_copy_takes_other_capacity() -> SimCluster:
     """An urgent batch stops its user's service, whose replacement stops another team's sweep on the same host."""
     sim = hosts("cpus:3")
     sweep = batch(1, "sweep", 20, "bo", role="b", instances=20, preemptible=True)
@@ -121,7 +121,7 @@ def preempted_copy_takes_other_room() -> SimCluster:
     return sim
 
 
-def update_loses_the_room_it_made() -> SimCluster:
+def update_loses_the_capacity_it_freed() -> SimCluster:
     """A scaled service fills the host, and stops a copy for its update. Meanwhile another team submits a batch."""
     sim = hosts("cpus:3")
     web = service(0, "web", ports=1, shutdown_delay=60, scale={"min": 2, "max": 9, "http": "/", "combine": "max"})
@@ -135,7 +135,7 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
     scenario.__name__.replace("_", "-"): scenario
     for scenario in (
         outage_restarts_work,
-        copy_loses_its_room,
+        copy_loses_its_capacity,
         host_lost_with_leader,
         two_copies_on_ephemeral_host,
         update_starves,
@@ -146,7 +146,7 @@ SCENARIOS: dict[str, Callable[[], SimCluster]] = {
         no_plan_for_a_port,
         preempts_past_a_plan,
         preemptions_in_a_circle,
-        preempted_copy_takes_other_room,
-        update_loses_the_room_it_made,
+        preempted_copy_takes_other_capacity,
+        update_loses_the_capacity_it_freed,
     )
 }

@@ -7,7 +7,7 @@ import pytest
 from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.simulation.runs.story import tell_story
 from mesos_actor.testing import BrokenPromise
-from tests.simulation.judge.former_faults import SCENARIOS, copy_loses_its_room, preemptions_in_a_circle
+from tests.simulation.judge.former_faults import SCENARIOS, copy_loses_its_capacity, preemptions_in_a_circle
 from tests.simulation.judge.scenes import batch
 from tests.structure.sources import ROOT
 
@@ -33,9 +33,9 @@ def test_a_preemptible_job_that_waits_keeps_no_equal_job_from_using_its_priority
 
 
 def test_the_story_in_the_documents_is_a_true_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SchedulerCore, "keep_rooms", lambda *_: None)
-    monkeypatch.setattr(SchedulerCore, "keep_further_room", lambda *_: None)
-    sim = copy_loses_its_room()
+    monkeypatch.setattr(SchedulerCore, "keep_capacity", lambda *_: None)
+    monkeypatch.setattr(SchedulerCore, "keep_further_capacity", lambda *_: None)
+    sim = copy_loses_its_capacity()
     sim.run(100)
 
     story = tell_story(sim, sim.breaches()[0], faults=())

@@ -1,4 +1,4 @@
-"""Who gets room: one scene for each rule that the scheduler core or the judge once had wrong."""
+"""Who gets capacity: one scene for each rule that the scheduler core or the judge once had wrong."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_nothing_is_preempted_for_a_copy_that_another_roles_guarantee_keeps_out(
     assert victims(sim) == []
 
 
-def test_a_higher_priority_that_arrives_while_the_victim_stops_gets_the_room() -> None:
+def test_a_higher_priority_that_arrives_while_the_victim_stops_gets_the_capacity() -> None:
     sim = hosts("cpus:3", "cpus:3")
     low = batch(3, "low", 100, role="a", cpus=2, command=command(100, ignores_term=True), kill_grace=5)
     high = batch(5, "high", 10, role="a", cpus=3, priority=1)
@@ -79,7 +79,7 @@ def test_the_quota_that_a_victim_frees_goes_to_the_job_that_has_preempted(host_c
     assert processes_of(sim, "high")
 
 
-def test_a_gang_gets_the_room_that_a_service_leaves_of_its_offers() -> None:
+def test_a_gang_gets_the_capacity_that_a_service_leaves_of_its_offers() -> None:
     sim = hosts("cpus:2", "cpus:2")
     first = batch(1, "first", 20, instances=4)
     gang = batch(6, "gang", 10, instances=2, gang=True)
@@ -138,7 +138,7 @@ def test_a_start_may_be_planned_on_a_host_that_has_once_spoilt_a_launch() -> Non
 
 
 @pytest.mark.parametrize("copies", [1, 2])
-def test_a_copy_that_is_scaled_away_while_it_is_down_gives_up_its_room(copies: int) -> None:
+def test_a_copy_that_is_scaled_away_while_it_is_down_gives_up_its_capacity(copies: int) -> None:
     sim = hosts(f"cpus:{copies}")
     web = service(1, "web", instances=copies, backoff="10s", backoff_max="10s")
     down = workload.OrderJob(9 * SECOND_US, "web", instructions.Scale(copies - 1))

@@ -46,7 +46,7 @@ def test_a_task_that_gets_only_the_rest_of_each_rented_host_may_run_again(second
     assert sim.breaches() == []
 
 
-def test_a_copy_that_waits_for_an_address_holds_its_room() -> None:
+def test_a_copy_that_waits_for_an_address_holds_its_capacity() -> None:
     sim = hosts("cpus:3")
     client = service(0, "client", cpus=0.25, env={"PEER": "{{ service.gone.address }}"}, backoff_max="1s")
     web = service(1, "web", ports=1, scale={"min": 1, "max": 2, "http": "/"})
@@ -82,9 +82,9 @@ def test_a_plan_may_count_on_the_end_of_a_task_that_is_being_killed() -> None:
 
 @pytest.mark.parametrize("hosts_in_order", [("agent0", "agent1"), ("agent1", "agent0")], ids=str)
 @pytest.mark.parametrize("gap_s", [1, 5])
-def test_a_gangs_spare_room_is_given_away_only_once(hosts_in_order: tuple[str, str], gap_s: int) -> None:
+def test_a_gangs_spare_capacity_is_given_away_only_once(hosts_in_order: tuple[str, str], gap_s: int) -> None:
     """The gang needs one host and a half. A later task gets the spare half at the moment at which an earlier one starts
-    there. That must not make room on the other host look spare."""
+    there. That must not make capacity on the other host look spare."""
     sim = hosts("cpus:4", "cpus:4")
     names = {agent.name: agent.settings.hostname for agent in sim.agents}
     here, there = ([f"hostname=={names[name]}"] for name in hosts_in_order)
@@ -126,7 +126,7 @@ def test_a_plan_does_not_follow_the_tasks_that_it_has_just_let_pass() -> None:
 
 @pytest.mark.parametrize("hosts_in_order", [("agent0", "agent1"), ("agent1", "agent0")], ids=str)
 @pytest.mark.parametrize("large_at_s", [32, 34])
-def test_a_plan_does_not_wait_for_a_task_that_it_has_just_let_into_its_spare_room(
+def test_a_plan_does_not_wait_for_a_task_that_it_has_just_let_into_its_spare_capacity(
     hosts_in_order: tuple[str, str], large_at_s: int
 ) -> None:
     """The gang is planned on half of each host, and later tasks get a spare cpu of each. Then the awaited tasks become
@@ -174,7 +174,7 @@ def test_a_task_that_has_passed_a_job_is_in_its_way_unless_it_is_being_killed(
 @pytest.mark.parametrize("grace_s", [0, 5])
 @pytest.mark.parametrize("time_limit_s", [0, 40])
 def test_a_job_keeps_its_planned_start_while_a_batch_preempts_on_its_host(grace_s: int, time_limit_s: int) -> None:
-    """The urgent batch needs only a part of its victim's room. The rest is kept for the large job."""
+    """The urgent batch needs only a part of its victim's capacity. The rest is kept for the large job."""
     sim = hosts("cpus:4")
     sim.play(
         [
@@ -190,7 +190,7 @@ def test_a_job_keeps_its_planned_start_while_a_batch_preempts_on_its_host(grace_
 
 
 @pytest.mark.parametrize("is_gang", [True, False])
-def test_a_batch_that_preempts_on_one_host_does_not_get_the_room_that_is_kept_on_another(is_gang: bool) -> None:
+def test_a_batch_that_preempts_on_one_host_does_not_get_the_capacity_that_is_kept_on_another(is_gang: bool) -> None:
     sim = hosts("cpus:4", "cpus:4")
     here, there = ([f"hostname=={agent.settings.hostname}"] for agent in sim.agents)
     sim.play(
@@ -207,7 +207,7 @@ def test_a_batch_that_preempts_on_one_host_does_not_get_the_room_that_is_kept_on
     assert sim.breaches() == []
 
 
-def test_a_plan_whose_room_a_service_has_got_does_not_bar_preemptions_for_ever() -> None:
+def test_a_plan_whose_capacity_a_service_has_got_does_not_bar_preemptions_for_ever() -> None:
     """When the urgent batch ends, the service fills the cluster again, so no offer renews the large job's plan."""
     sim = hosts("cpus:6")
     sim.play(

@@ -14,7 +14,7 @@ from tests.simulation.judge.scenes import POOL, batch, hosts, service
 
 SCENES: dict[str, Callable[[], SimCluster]] = {
     "returned-attempt-not-taken-back": former_faults.outage_restarts_work,
-    "room-is-not-kept-until-heard": former_faults.copy_loses_its_room,
+    "capacity-is-not-kept-until-heard": former_faults.copy_loses_its_capacity,
     "replacement-waits-its-turn": former_faults.update_starves,
     "fit-ignores-relations": former_faults.preemption_in_vain,
     "fit-ignores-taken-ports": former_faults.no_plan_for_a_port,
@@ -300,7 +300,7 @@ def sweep_is_throttled() -> SimCluster:
     return sim
 
 
-@shows("room-is-not-kept-in-back-off")
+@shows("capacity-is-not-kept-in-back-off")
 def service_backs_off_beside_a_queue() -> SimCluster:
     sim = hosts("cpus:2")
     queue = batch(3, "queue", 300, "bo", instances=9)
@@ -356,7 +356,7 @@ def sweep_backfills_before_a_wide_job() -> SimCluster:
     return sim
 
 
-@shows("quota-admits-partial-room")
+@shows("quota-admits-partial-capacity")
 def tasks_do_not_add_up_to_the_limit() -> SimCluster:
     sim = hosts("cpus:2", "cpus:2")
     sim.play([workload.SetQuota(SECOND_US, "a", limit_cpus=3), batch(15, "wide", 100, role="a", cpus=2, instances=2)])

@@ -159,7 +159,7 @@ def guest_waits_beside_a_sweep() -> SimCluster:
 
 
 SCENES = {
-    "room-gathers-only-for-known-sizes": guest_waits_beside_a_sweep,
+    "capacity-gathers-only-for-known-sizes": guest_waits_beside_a_sweep,
     "hanging-disk-keeps-its-tasks": disk_hangs_beside_an_idle_host,
     "slow-disk-attracts-work": disk_is_slow_beside_an_idle_host,
     "slow-disk-is-not-named": disk_is_slow_under_a_training,

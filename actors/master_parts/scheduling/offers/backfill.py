@@ -1,8 +1,8 @@
 """Keeps the offers of one run from delaying the planned starts of the jobs that come before them.
 
 A plan is made only when somebody behind the job could be offered anything, so a cluster that is simply full plans
-nothing. Once a plan has kept room from somebody, it is **firm**: its job goes first from then on. Otherwise the users
-that it keeps out would fall below it in the order by that very fact, and the room would have been idle for nothing.
+nothing. Once a plan has kept capacity from somebody, it is **firm**: its job goes first from then on. Otherwise the users
+that it keeps out would fall below it in the order by that very fact, and the capacity would have been idle for nothing.
 A plan whose start is only a distant guess is never firm.
 """
 
@@ -18,7 +18,7 @@ from mesos_actor.actors.master_parts.scheduling.planning import Planner
 from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITED
-from mesos_actor.actors.master_parts.scheduling.room import ALL_SLOTS, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
@@ -40,7 +40,7 @@ class Spare(msgspec.Struct, gc=False):
     """What a job may have of a host without delaying a planned start."""
 
     bundle: Bundle
-    room: Room | None = None
+    capacity: FreeCapacity | None = None
     """A further bound, if the job and a plan compete for ports or for the whole host. A bundle cannot express that."""
 
 
@@ -58,31 +58,31 @@ def beside(
 ) -> Spare:
     """Return the part of `bundle` that the plan can spare, if the job's gang has `taken` on other hosts."""
     meters = plan.shared_meters(job)
-    room = plan.spare.get(host)
-    if not meters and room is None:
+    capacity = plan.spare.get(host)
+    if not meters and capacity is None:
         return Spare(bundle)
 
-    spare = [UNLIMITED] * len(taken) if room is None else list(room.free)
+    spare = [UNLIMITED] * len(taken) if capacity is None else list(capacity.free)
     for meter in meters:
         index = meter.resource_index
         spare[index] = min(spare[index], plan.spare_quota[meter] - taken[index])
     part = within_spare(host, bundle, tuple(spare), plan.job, state.kinds)
-    if room is None:
+    if capacity is None:
         return Spare(part)
 
     load = plan.hosts[host]
     pending = job.pending
     competes_for_ports = pending is not None and pending.has_ports and bool(load.ports or load.port_count)
     competes_for_host = load.slots == ALL_SLOTS or (pending is not None and pending.is_exclusive)
-    return Spare(without_ports(part, load.ports), room if competes_for_ports or competes_for_host else None)
+    return Spare(without_ports(part, load.ports), capacity if competes_for_ports or competes_for_host else None)
 
 
 def _leaves_too_little(plan: PlannedStart, job: QueueEntry, host: Host) -> bool:
     """A quick test that spares most calls of `beside` on a full cluster."""
-    room = plan.spare.get(host)
-    if room is None or job.pending is None or not host.is_plain:
+    capacity = plan.spare.get(host)
+    if capacity is None or job.pending is None or not host.is_plain:
         return False
-    return not job.pending.is_large_enough(tuple([max(0, amount) for amount in room.free]))
+    return not job.pending.is_large_enough(tuple([max(0, amount) for amount in capacity.free]))
 
 
 class Backfill:
@@ -130,15 +130,15 @@ class Backfill:
                 return None
 
             part = beside(state, plan, job, host, spare.bundle, taken)
-            if part.bundle is spare.bundle and part.room is None:
+            if part.bundle is spare.bundle and part.capacity is None:
                 continue
 
             self._keep(plan, host)
             if not state.is_useful_part(job, part.bundle, spare.bundle):
                 return None
             spare.bundle = part.bundle
-            if part.room is not None:
-                spare.room = part.room if spare.room is None else spare.room & part.room
+            if part.capacity is not None:
+                spare.capacity = part.capacity if spare.capacity is None else spare.capacity & part.capacity
         return spare
 
     def end_search(self, *, is_served: bool) -> None:

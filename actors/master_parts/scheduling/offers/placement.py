@@ -22,7 +22,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQuotas
 from mesos_actor.actors.master_parts.scheduling.request import Peers, Request
-from mesos_actor.actors.master_parts.scheduling.room import Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState, Withheld
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 from mesos_actor.protocol.resources.bundle import Resources
@@ -90,7 +90,7 @@ class Placer:
     def place(
         self, job: QueueEntry, pending: PendingDemand, *, only_replacements: bool = False
     ) -> list[HostAllocation]:
-        """Return the job's next offer, or all offers for its gang; empty if there is no room.
+        """Return the job's next offer, or all offers for its gang; empty if there is no free capacity.
 
         With `only_replacements`, the offer is for a task that replaces a service's copy, and passes planned starts.
         """
@@ -151,7 +151,7 @@ class Placer:
         # Ephemeral hosts come last, and the fullest of them first, so that the others become idle and can leave.
         if self._ephemeral:
             ordered.sort(key=lambda host: host.fit_key(shape) if host.agent_id in self._ephemeral else ())
-        # A host that fails every task would always have room, and best fit would feed it the whole queue.
+        # A host that fails every task would always have free capacity, and best fit would feed it the whole queue.
         # A host with a slow disk stays the fullest, so best fit would prefer that one too.
         if state.facts.has_suspects():
             ordered.sort(key=lambda host: state.facts.is_suspect(job, host.agent_id))
@@ -191,15 +191,15 @@ class Placer:
 
         alone = _Attempt(job, pending, pending.missing_counts, self._peers_of(job, pending), self._state.kinds.zero)
         parts = filter(None, (self._part_on(alone, host) for host in hosts))
-        room = {part.host: part.counts[0] for part in parts}
+        fitting_counts = {part.host: part.counts[0] for part in parts}
         self.work += len(hosts)
 
         shares = Counter[Host]()
-        turns = deque(_zones_in_turns(room))
-        for _ in range(min(demand.count, sum(room.values()))):
+        turns = deque(_zones_in_turns(fitting_counts))
+        for _ in range(min(demand.count, sum(fitting_counts.values()))):
             host = turns.popleft()
             shares[host] += 1
-            if shares[host] < room[host]:
+            if shares[host] < fitting_counts[host]:
                 turns.append(host)
         return self._try_gang(job, pending, list(shares), shares)
 
@@ -248,7 +248,7 @@ class Placer:
         # Plans are costly, so they are made only for a host on which a task would fit without them.
         requests = pending.requests
         self.work += len(requests) - 1 + pending.is_gang + pending.constraint_count // LOOKUPS_PER_WORK
-        counts = self._count_fitting(attempt, requests, host, state.room_in(job, host, offer))
+        counts = self._count_fitting(attempt, requests, host, state.free_capacity_in(job, host, offer))
         if not any(counts):
             return None
 
@@ -257,10 +257,10 @@ class Placer:
             spare = self._backfill.cut(job, host, offer, len(self._backfill.blocked), attempt.taken)
             if spare is None:
                 return None
-            if spare.bundle is not offer or spare.room is not None:
+            if spare.bundle is not offer or spare.capacity is not None:
                 bundle = spare.bundle
-                room = state.room_in(job, host, bundle)
-                counts = self._count_fitting(attempt, requests, host, room & spare.room if spare.room else room)
+                capacity = state.free_capacity_in(job, host, bundle)
+                counts = self._count_fitting(attempt, requests, host, capacity & spare.capacity if spare.capacity else capacity)
                 if not any(counts):
                     return None
 
@@ -270,8 +270,8 @@ class Placer:
             return None
         return HostAllocation(host, bundle, counts if pending.is_exact or attempt.is_for_replacements else [])
 
-    def _count_fitting(self, attempt: _Attempt, requests: list[Request], host: Host, room: Room) -> list[int]:
-        """For each demand, how many of its missing tasks fit in `room` together with those of the earlier demands."""
+    def _count_fitting(self, attempt: _Attempt, requests: list[Request], host: Host, capacity: FreeCapacity) -> list[int]:
+        """For each demand, how many of its missing tasks fit in `capacity` together with those of the earlier demands."""
         state = self._state
         windows = state.facts.windows(host.agent_id)
         is_uncut = not (attempt.pending.is_exact or attempt.is_for_replacements)
@@ -289,12 +289,12 @@ class Placer:
 
             count = 0
             if most:
-                result = fit(request, host.spec, room, peers, windows, state.now_us)
+                result = fit(request, host.spec, capacity, peers, windows, state.now_us)
                 count = min(most, result.count)
                 if result.window is not None:
                     state.wake_at(min(result.window.end_us, state.now_us + UNLIMITED_BATCH_US))
             if count and len(requests) > 1:
-                room -= request.load_on(host.spec, room, count)
+                capacity -= request.load_on(host.spec, capacity, count)
             counts.append(count)
         return counts
 

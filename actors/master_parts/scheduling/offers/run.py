@@ -1,6 +1,6 @@
 """One allocation run: assigns free resources to jobs, in this order.
 
-1. The copies of services that are due to start in their own room (kept_rooms.py).
+1. The copies of services that are due to start in their own capacity (kept_capacity.py).
 2. On a host with a claim, the job that has preempted there. For other hosts, a batch awaits its usual turn.
 3. The roles below their guarantee.
 4. The replacements of services' copies.
@@ -8,7 +8,7 @@
 6. Everybody, by fair share (queue/role_tree.py).
 
 A job's turn goes first to the higher priorities of its group, and to the jobs before it in its user's queue. That of
-elastic work goes first to those who could take the room back (elastic.py).
+elastic work goes first to those who could take the capacity back (elastic.py).
 
 Agents are visited in random order. A job without declared demand gets all that it may use on the visited agent
 (Mesos: hierarchical.cpp `__generateOffers`). One with demand gets the agent that suits it best (placement.py). If none
@@ -46,7 +46,7 @@ FULL_BUDGETS = 5
 DEEP_RUN_US = 1_000_000
 """A batch run follows this long after a run that has not reached everybody."""
 WORKERS_PATIENCE_US = 60_000_000
-"""How long room is kept for a driver whose workers are not ready for it."""
+"""How long capacity is kept for a driver whose workers are not ready for it."""
 PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, jobs that can use none of them are removed from the order."""
 LARGE_RUN_AGENTS = 100
@@ -55,12 +55,12 @@ Selection = Callable[[QueueEntry], bool] | None
 _UNRESERVED = frozenset("*")
 
 
-def offer_kept_rooms(state: SchedulingState) -> list[Allocation]:
-    """Offer each service the rooms in which its copies are due to start. Nobody else ever sees those rooms free."""
+def offer_kept_capacity(state: SchedulingState) -> list[Allocation]:
+    """Offer each service the capacity in which its copies are due to start. Nobody else ever sees that capacity free."""
     offers: list[Allocation] = []
     for job in list(state.replacing):
         opened = state.kept.open_due(job, state.now_us, are_limits_final=not (state.book and state.book.is_paused))
-        # A kept room counts in the role's quota, so the copy could not start on another host without that room either.
+        # Kept capacity counts in the role's quota, so the copy could not start on another host without that capacity either.
         hosts = [host for host in opened if host in state.open]
         if opened and job.account is not None:
             hosts = list(state.open)
@@ -147,7 +147,7 @@ def _visit_all(current: _Run, candidates: list[Host], rng: random.Random) -> lis
     state = current.state
     _randomize(state, candidates, rng)
     if state.claims and state.book is not None:
-        # The victims have also freed room in a quota, which another job could take on any host.
+        # The victims have also freed capacity in a quota, which another job could take on any host.
         candidates.sort(key=lambda host: host not in state.claims)
 
     # The loop runs for every agent, so what it needs is looked up once.
@@ -299,7 +299,7 @@ class _Run:
         return True
 
     def finish(self, candidates: list[Host]) -> None:
-        """Put the parked jobs back. Those without room in their quota may still get their reservations."""
+        """Put the parked jobs back. Those without free capacity in their quota may still get their reservations."""
         state = self.state
         for node in self._parked:
             if (isinstance(node, InnerNode) and node.order) or (
@@ -371,7 +371,7 @@ class _Run:
         ahead = self._blocked_ahead.setdefault(job, len(self._backfill.blocked))
         offer = state.offer_for(job, host)
         if isinstance(offer, Withheld):
-            if offer is Withheld.QUOTA and self._may_park and state.has_no_room(job):
+            if offer is Withheld.QUOTA and self._may_park and state.has_no_capacity(job):
                 self._to_park.append(job)
                 self._has_parked_for_quota = True
             return []
@@ -382,7 +382,7 @@ class _Run:
         return [HostAllocation(host, spare.bundle)]
 
     def _search_replacements(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
-        """The offer for a copy that replaces another. If there is none, room is kept for it before all other jobs."""
+        """The offer for a copy that replaces another. If there is none, capacity is kept for it before all other jobs."""
         if job in self._unplaced_replacements or not self._may_search(job, pending):
             return []
 
@@ -395,7 +395,7 @@ class _Run:
         return parts
 
     def _search_claimed(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
-        """The offers for declared demand, if all are of hosts that the job has claimed. The free room of another host
+        """The offers for declared demand, if all are of hosts that the job has claimed. The free capacity of another host
         may be kept for a job whose turn has not come yet."""
         if job in self._beyond_claims:
             return []
@@ -409,7 +409,7 @@ class _Run:
 
     def _search(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
         """The offers for declared demand."""
-        # Free room only shrinks during a run, so after one search has failed, all equal searches would fail too.
+        # Free capacity only shrinks during a run, so after one search has failed, all equal searches would fail too.
         signature = self.state.search_signature(job)
         if awaits_workers(self.state, job):
             if not job.fits_beside_workers and self._may_search(job, pending):
@@ -431,7 +431,7 @@ class _Run:
         return []
 
     def _place(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
-        """Search for room. A search in vain is charged to the budget of the job's user."""
+        """Search for capacity. A search in vain is charged to the budget of the job's user."""
         work_before = self._placer.work
         parts = self._placer.place(job, pending)
         if not parts:

@@ -37,7 +37,7 @@ def awaits_workers(state: SchedulingState, job: QueueEntry) -> bool:
 def divide(
     state: SchedulingState, driver: QueueEntry, part: HostAllocation
 ) -> Iterator[tuple[QueueEntry, HostAllocation]]:
-    """Yield who gets what of a part of the driver's gang. The room of workers that were cancelled stays free."""
+    """Yield who gets what of a part of the driver's gang. The capacity of workers that were cancelled stays free."""
     pending = driver.pending
     assert pending is not None
     known = {workers.framework_id: workers for workers in workers_of(state, driver)}

@@ -1,4 +1,4 @@
-"""A host as one plan for a preemption sees it: its room, its possible victims, and what the plan has done there."""
+"""A host as one plan for a preemption sees it: its free capacity, its possible victims, and what the plan has done there."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.request import Request, Window
-from mesos_actor.actors.master_parts.scheduling.room import Load, Room
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
@@ -28,7 +28,7 @@ class VictimCandidate(NamedTuple):
     unreserved: Vector
     """What it adds to its role's quota."""
     is_counted_on: bool = False
-    """Whether a planned start relies on its end, so that its room is not spare."""
+    """Whether a planned start relies on its end, so that its capacity is not spare."""
 
     @property
     def job(self) -> QueueEntry:
@@ -39,12 +39,12 @@ class Candidate(msgspec.Struct, eq=False):
     """One host in a plan."""
 
     host: Host
-    room: Room
+    capacity: FreeCapacity
     """What is free if the chosen victims end. The plan's own tasks are not deducted."""
-    emptied: Room
+    emptied: FreeCapacity
     """What is free if everything ends but the copies of services with `every_host`."""
     reserved: Vector
-    """The part of `room` that is reserved and not planned for, and so needs no room in the quotas."""
+    """The part of `capacity` that is reserved and not planned for, and so needs no capacity in the quotas."""
     holdings: list[VictimCandidate]
     """The possible victims, in the order in which they are chosen."""
     windows: Sequence[Window]
@@ -52,14 +52,14 @@ class Candidate(msgspec.Struct, eq=False):
     """Whether the job has declined the host before. Such hosts are chosen last."""
     claimed: Load
     """What the plan's tasks take."""
-    spare: Room | None = None
+    spare: FreeCapacity | None = None
     """What the planned starts of other jobs leave, if there are any that the job must respect."""
     tasks: list[Request] = []
     victims: list[VictimCandidate] = []
 
-    def allowed(self) -> Room:
-        """Return the room for all of the plan's tasks."""
-        return self.room if self.spare is None else self.room & self.spare
+    def allowed(self) -> FreeCapacity:
+        """Return the capacity for all of the plan's tasks."""
+        return self.capacity if self.spare is None else self.capacity & self.spare
 
     def add_victims(self, victims: Sequence[VictimCandidate]) -> None:
         """Move these holdings from the possible victims to the chosen ones."""
@@ -81,14 +81,14 @@ def make_candidate(
     snapshot.work += len(occupants)
     plans = [plan for plan in plans if host in plan.spare]
 
-    room = emptied = host.capacity(job)
+    capacity = emptied = host.capacity(job)
     holdings = []
     for occupant in occupants:
         if occupant.kind == "kept" and state.kept.is_due(job, host, occupant.job):
             continue
 
         load = snapshot.usable_load(job, host, occupant)
-        room -= load
+        capacity -= load
         if not load.slots:
             emptied -= load
         if occupant.job in holders:
@@ -102,7 +102,7 @@ def make_candidate(
     free, vector = host.offerable(job)
     return Candidate(
         host,
-        room,
+        capacity,
         emptied,
         reserved=tuple(map(sub, vector, state.kinds.vector(free.unreserved()))),
         holdings=in_order_of_choice(state, holdings),
@@ -118,7 +118,7 @@ def _unreserved(state: SchedulingState, host: Host, occupant: Occupant) -> Vecto
 
 
 def _counts_on(snapshot: Snapshot, plan: PlannedStart, occupant: Occupant) -> bool:
-    """A plan counts on the ends of batches, but never on a service's room."""
+    """A plan counts on the ends of batches, but never on a service's capacity."""
     if occupant.kind == "task":
         occupant = snapshot.state.facts.ending_with_driver(occupant)
     if occupant.is_preempted:

@@ -13,7 +13,7 @@ from mesos_actor.actors.master_parts.scheduling.preemption.victims import Offere
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import Node, QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.request import Need, Request
-from mesos_actor.actors.master_parts.scheduling.room import Load
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 
@@ -28,12 +28,12 @@ class ElasticTasks:
         self._unyielding: dict[QueueEntry, Collection[Hashable]] = {}
 
     def includes(self, holding: VictimCandidate) -> bool:
-        """Whether this is a task of a preemptible job, and neither of its minimum nor making room for a replacement."""
+        """Whether this is a task of a preemptible job, and neither of its minimum nor freeing capacity for a replacement."""
         job = holding.job
         if not job.is_elastic or holding.occupant.kind != "task":
             return False
 
-        # A service that fills the cluster stops a copy to make room for its update. The room of a preempted copy is
+        # A service that fills the cluster stops a copy to free up capacity for its update. The capacity of a preempted copy is
         # not for that: a plan that is made again during the grace period must find its earlier victims.
         is_stopped_by_job = holding.occupant.is_ending and not holding.occupant.is_victim
         if is_stopped_by_job and job in self._state.replacing:
@@ -162,21 +162,21 @@ class ElasticPlanner(VictimPlanner):
             placed += 1
             return True
 
-        def fill_free_room(candidate: Candidate) -> None:
-            # A job that has declined a host's free room would do so again.
+        def fill_free_capacity(candidate: Candidate) -> None:
+            # A job that has declined a host's free capacity would do so again.
             while not (candidate.is_unwanted and not candidate.victims) and place_on(candidate, with_victims=False):
                 pass
 
-        # First the room that is free, or soon will be: an earlier leader may have made it for this very job.
+        # First the capacity that is free, or soon will be: an earlier leader may have freed it for this very job.
         for candidate in candidates:
-            fill_free_room(candidate)
+            fill_free_capacity(candidate)
         for candidate in candidates:
             running = [holding for holding in candidate.holdings if not holding.occupant.is_ending]
             candidate.holdings = [holding for holding in candidate.holdings if holding.occupant.is_ending]
-            while candidate.holdings and not self._has_declined_room(candidate, request):
+            while candidate.holdings and not self._has_declined_capacity(candidate, request):
                 if not place_on(candidate, with_victims=True):
                     break
-                fill_free_room(candidate)
+                fill_free_capacity(candidate)
             candidate.holdings += running
 
         # Then from whoever holds most, a task at a time. Otherwise the first to yield would take from the next.
@@ -184,17 +184,17 @@ class ElasticPlanner(VictimPlanner):
         while candidates_of and placed < need.count:
             richest = max(candidates_of, key=self._rank)
             candidate = candidates_of[richest][0]
-            may_try = _put_first(candidate, richest) and not self._has_declined_room(candidate, request)
+            may_try = _put_first(candidate, richest) and not self._has_declined_capacity(candidate, request)
             if may_try and place_on(candidate, with_victims=True):
-                fill_free_room(candidate)  # a large victim makes room for several tasks
+                fill_free_capacity(candidate)  # a large victim frees capacity for several tasks
             else:
                 candidates_of[richest].popleft()
             if not candidates_of[richest]:
                 del candidates_of[richest]
         return placed
 
-    def _has_declined_room(self, candidate: Candidate, request: Request) -> bool:
-        """Whether the host has room for the task already, and the job has declined the host nevertheless."""
+    def _has_declined_capacity(self, candidate: Candidate, request: Request) -> bool:
+        """Whether the host has capacity for the task already, and the job has declined the host nevertheless."""
         return candidate.is_unwanted and not candidate.victims and self._shortfall(candidate, request) is None
 
     def _rank(self, holder: QueueEntry) -> tuple[list[int], int]:
@@ -237,7 +237,7 @@ class ElasticPlanner(VictimPlanner):
         """Whether the holder's elastic tasks yield to the job for any reason but a guarantee or a priority."""
         job = self._job
         if self._state.outranks(holder, job) or holder.framework_id == job.preferences.driver:
-            return False  # the holder would take the room back, or the job would end with the victim
+            return False  # the holder would take the capacity back, or the job would end with the victim
         return self._is_for_replacements or self._is_richer(holder) or self._needs_rescue_from(holder)
 
     def _parting_nodes(self, holder: QueueEntry) -> tuple[Node, Node] | None:
@@ -259,7 +259,7 @@ class ElasticPlanner(VictimPlanner):
         gain = tuple(map(add, self._planned, self._shape))
         if job.pending is not None and job.pending.is_gang:
             gain = next_size(job)
-        if not job.is_elastic:  # an idle GPU is taken from nobody, and nobody can take this job's room back
+        if not job.is_elastic:  # an idle GPU is taken from nobody, and nobody can take this job's capacity back
             gain = tuple(amount if held else 0 for amount, held in zip(gain, holder.amounts, strict=True))
 
         own, other = nodes

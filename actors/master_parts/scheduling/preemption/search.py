@@ -26,7 +26,7 @@ from mesos_actor.actors.master_parts.scheduling.preemption.elastic_victims impor
 from mesos_actor.actors.master_parts.scheduling.preemption.victims import VictimPlanner, shares_quota
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry, Waiting
 from mesos_actor.actors.master_parts.scheduling.request import Need
-from mesos_actor.actors.master_parts.scheduling.room import Load
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
@@ -231,7 +231,7 @@ class PreemptionSearch:
         return dearest
 
     def _has_victims_on_claimed_hosts(self, job: QueueEntry, needs: list[Need], max_cost: Cost) -> bool:
-        """Whether a task may get room at this cost once the preemptions under way are over. A host has one claim."""
+        """Whether a task may get capacity at this cost once the preemptions under way are over. A host has one claim."""
         planner = VictimPlanner(self._snapshot, job, self._offered, max_cost)
         candidates = []
         for host in islice(self._state.claims, SPARE_CANDIDATES):
@@ -429,8 +429,8 @@ class PreemptionSearch:
 
             possible = [need for need in needs if contains(host.total_vector, need.request.shape)]
             holders = {holder for need in possible for holder in planner.evictable(need.request.shape, host.taken)}
-            has_room = any(contains(host.free_vector, need.request.shape) for need in possible)
-            if not (holders or has_room or job in state.kept.on(host.agent_id)):
+            has_capacity = any(contains(host.free_vector, need.request.shape) for need in possible)
+            if not (holders or has_capacity or job in state.kept.on(host.agent_id)):
                 continue
 
             snapshot.work += job.pending.constraint_count // LOOKUPS_PER_WORK
@@ -466,7 +466,7 @@ class PreemptionSearch:
         return [plan for plan in plans if plan.binds(job, self._snapshot.now_us) and not _is_behind(plan.job, job)]
 
     def _has_lapsed(self, plan: PlannedStart) -> bool:
-        """Whether the plan's time has passed, and waiting no longer helps its job, as when a service has got the room.
+        """Whether the plan's time has passed, and waiting no longer helps its job, as when a service has got the capacity.
         Offers renew no plan while nothing is free, so such a plan would bar preemptions for ever."""
         state = self._state
         now_us = self._snapshot.now_us

@@ -42,7 +42,7 @@ from mesos_actor.actors.master_parts.scheduling.preemption.candidates import (
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter, QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.request import Need, Peers, Request
-from mesos_actor.actors.master_parts.scheduling.room import Load
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 from mesos_actor.protocol.resources.bundle import total as sum_of
@@ -106,7 +106,7 @@ class VictimPlanner:
         self._prepare(candidates, underway)
         placed = sum(self._place_need(need, candidates) for need in needs)
         if placed > 1:
-            self._move_to_leftover_room(candidates)
+            self._move_to_leftover_capacity(candidates)
             self._spare_needless_victims(candidates)
         return placed
 
@@ -117,7 +117,7 @@ class VictimPlanner:
         others: Sequence[Candidate],
         underway: Iterable[tuple[QueueEntry, Vector]],
     ) -> bool:
-        """Like `plan`, but first choose victims on any host until the quotas have room for all needs. `others` get no
+        """Like `plan`, but first choose victims on any host until the quotas have capacity for all needs. `others` get no
         tasks. Returns whether all tasks were placed."""
         everywhere = [*candidates, *others]
         self._prepare(everywhere, underway)
@@ -131,14 +131,14 @@ class VictimPlanner:
 
     def quota_shortfall(self, needs: Sequence[Need]) -> Load:
         """Return what the quotas lack for all these tasks."""
-        lacking = list(map(neg, self._quotas.room(self._job)))
+        lacking = list(map(neg, self._quotas.free_capacity(self._job)))
         for need in needs:
             for index, amount in enumerate(need.request.shape):
                 lacking[index] += need.count * amount
         return Load(tuple(max(0, amount) for amount in lacking))
 
     def _free_quota(self, needs: Sequence[Need], candidates: Sequence[Candidate]) -> bool:
-        """Choose victims within the job's quotas. Returns whether they make enough room there."""
+        """Choose victims within the job's quotas. Returns whether they free enough capacity there."""
         self._judge_for(needs[0].request.shape)
         candidate_of = {holding.occupant: candidate for candidate in candidates for holding in candidate.holdings}
         holdings = [holding for candidate in candidates for holding in candidate.holdings]
@@ -160,13 +160,13 @@ class VictimPlanner:
         self._level = self._guaranteeing(shape)
 
     def _prepare(self, candidates: Sequence[Candidate], underway: Iterable[tuple[QueueEntry, Vector]]) -> None:
-        rooms = self._state.kept.of(self._job).values()
-        due = sum_of(keeping.held for keeping in rooms if keeping.due)
+        capacities = self._state.kept.of(self._job).values()
+        due = sum_of(keeping.held for keeping in capacities if keeping.due)
         if due:
             unreserved = due.unreserved()
             self._charge(self._job, tuple(map(neg, self._state.kinds.vector(unreserved))))
             self._quotas.charge_reserved(self._job, self._state.kinds.vector(due - unreserved), -1)
-            # Without those rooms, more of the role's elastic work may lie within the role's own guarantee.
+            # Without that capacity, more of the role's elastic work may lie within the role's own guarantee.
             count_reclaimable(self._state, self._quotas)
 
         for job, vector in underway:
@@ -248,8 +248,8 @@ class VictimPlanner:
         demand = request.demand
         if demand.gang and demand.spread and request in candidate.tasks:
             return False
-        room = candidate.host.capacity(self._job) - candidate.claimed
-        return bool(fit(request, candidate.host.spec, room, self._peers[request], candidate.windows, self._now_us))
+        capacity = candidate.host.capacity(self._job) - candidate.claimed
+        return bool(fit(request, candidate.host.spec, capacity, self._peers[request], candidate.windows, self._now_us))
 
     def _place(self, candidate: Candidate, request: Request, *, with_victims: bool) -> bool:
         if not self._could_hold(candidate, request):
@@ -284,12 +284,12 @@ class VictimPlanner:
     def _shortfall(self, candidate: Candidate, request: Request) -> Load | None:
         """What the host or the quotas lack for one more task; None if the task fits."""
         load = candidate.load_of(request)
-        quota_room = map(add, self._quotas.room(self._job), candidate.reserved)
-        room = candidate.allowed() - candidate.claimed
-        room = replace(room, free=tuple(map(min, room.free, quota_room, self._quotas.user_room(self._job))))
+        quota_capacity = map(add, self._quotas.free_capacity(self._job), candidate.reserved)
+        capacity = candidate.allowed() - candidate.claimed
+        capacity = replace(capacity, free=tuple(map(min, capacity.free, quota_capacity, self._quotas.user_capacity(self._job))))
 
-        shortfall = room.shortfall(load)
-        if fit(request, candidate.host.spec, room) and not shortfall:
+        shortfall = capacity.shortfall(load)
+        if fit(request, candidate.host.spec, capacity) and not shortfall:
             return None
         return shortfall
 
@@ -359,7 +359,7 @@ class VictimPlanner:
         needed = chosen[-1:]
         load = candidate.claimed + candidate.load_of(request)
         for holding in chosen[-2::-1]:
-            if (candidate.room - holding.load).shortfall(load):  # which spares a look at the quotas
+            if (candidate.capacity - holding.load).shortfall(load):  # which spares a look at the quotas
                 needed.append(holding)
                 continue
 
@@ -369,13 +369,13 @@ class VictimPlanner:
                 needed.append(holding)
         return needed
 
-    def _move_to_leftover_room(self, candidates: Sequence[Candidate]) -> None:
-        """A large victim may leave room for tasks that the plan had put elsewhere before, at the cost of others."""
+    def _move_to_leftover_capacity(self, candidates: Sequence[Candidate]) -> None:
+        """A large victim may leave capacity for tasks that the plan had put elsewhere before, at the cost of others."""
         used = [candidate for candidate in candidates if candidate.victims and candidate.host.is_plain]
-        targets = [candidate for candidate in used if self._has_leftover_room(candidate, candidate.tasks[-1])]
+        targets = [candidate for candidate in used if self._has_leftover_capacity(candidate, candidate.tasks[-1])]
         for source in (candidate for candidate in used if candidate not in targets):
             for request in list(source.tasks):
-                target = next((target for target in targets if self._has_leftover_room(target, request)), None)
+                target = next((target for target in targets if self._has_leftover_capacity(target, request)), None)
                 if target is None:
                     break
                 source.tasks.remove(request)
@@ -383,18 +383,18 @@ class VictimPlanner:
                 target.claimed += target.load_of(request)
                 source.claimed = reduce(add, map(source.load_of, source.tasks), Load(self._state.kinds.zero))
 
-    def _has_leftover_room(self, candidate: Candidate, request: Request) -> bool:
+    def _has_leftover_capacity(self, candidate: Candidate, request: Request) -> bool:
         """A request that the host has a task of already is known to meet the host's conditions."""
         if request.relations or request not in candidate.tasks or not self._could_hold(candidate, request):
             return False
         return bool(fit(request, candidate.host.spec, candidate.allowed() - candidate.claimed))
 
     def _spare_needless_victims(self, candidates: Sequence[Candidate]) -> None:
-        """The victims for a later task may have made room for an earlier one too."""
+        """The victims for a later task may have freed capacity for an earlier one too."""
         for candidate in candidates:
             needed = []
             for victim in candidate.victims:
-                if (candidate.room - victim.load).shortfall(candidate.claimed):
+                if (candidate.capacity - victim.load).shortfall(candidate.claimed):
                     needed.append(victim)
                     continue
 
@@ -405,15 +405,15 @@ class VictimPlanner:
             candidate.victims = needed
 
     def _is_within_quota(self, candidate: Candidate) -> bool:
-        """Whether the quotas have room for all placed tasks, and those on this host have their reserved resources."""
+        """Whether the quotas have capacity for all placed tasks, and those on this host have their reserved resources."""
         self._quotas.charge(self._job, self._charged, -1)
-        room = self._quotas.room(self._job)
+        capacity = self._quotas.free_capacity(self._job)
         self._quotas.charge(self._job, self._charged)
 
         self._quotas.charge_reserved(self._job, self._planned, -1)
-        user_room = self._quotas.user_room(self._job)
+        user_capacity = self._quotas.user_capacity(self._job)
         self._quotas.charge_reserved(self._job, self._planned)
-        return contains(room, self._charged) and contains(user_room, self._planned) and min(candidate.reserved) >= 0
+        return contains(capacity, self._charged) and contains(user_capacity, self._planned) and min(candidate.reserved) >= 0
 
     # -- accounts
 
@@ -426,7 +426,7 @@ class VictimPlanner:
 
         for (holder, is_counted_on), group in groups.items():
             load = reduce(add, [holding.load for holding in group])
-            candidate.room = candidate.room + load if sign > 0 else candidate.room - load
+            candidate.capacity = candidate.capacity + load if sign > 0 else candidate.capacity - load
             if candidate.spare is not None and not is_counted_on:
                 candidate.spare = candidate.spare + load if sign > 0 else candidate.spare - load
 
@@ -503,7 +503,7 @@ class VictimPlanner:
         if not self._state.outranks(self._job, holder):
             return False
 
-        # The copy's replacement would take elastic room whatever the shares. Those victims would take this job's room
+        # The copy's replacement would take elastic capacity whatever the shares. Those victims would take this job's capacity
         # for their fair share, this job would stop the copy again, and none of the three would ever finish.
         if holder.preferences.is_service and self._job.is_elastic and self._job not in self._state.replacing:
             return False

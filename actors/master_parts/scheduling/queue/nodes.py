@@ -168,7 +168,7 @@ class QueueEntry(Node):
         self.has_run = False
         """Whether it has had a task under this leader."""
         self.fits_beside_workers = False
-        """Whether it is a driver whose next attempt has found room while the workers of its last one still run."""
+        """Whether it is a driver whose next attempt has found capacity while the workers of its last one still run."""
         self.has_driver = False
         """Whether the driver of its preferences runs."""
         self.is_elastic = False

@@ -74,37 +74,37 @@ class Meter:
     def add(self, amount: int, headroom: int = 0) -> bool:
         """Add consumption and children's headroom here and in all ancestors. A parent's load changes only as far as
         the child's load is above its guarantee. Returns whether every load is below its limit."""
-        has_room = True
+        has_capacity = True
         change = amount + headroom
         for meter in reversed(self.chain):
             before = meter.load
             guarantee = meter.guarantee
             meter.load = load = before + change
             if load >= meter.limit:
-                has_room = False
+                has_capacity = False
             meter.below += change - amount
             if before < guarantee or load < guarantee:
                 change = (load if load > guarantee else guarantee) - (before if before > guarantee else guarantee)
-        return has_room
+        return has_capacity
 
     def add_reclaimable(self, amount: int) -> None:
         self.reclaimable += amount
         self.limit += amount
 
-    def room(self, depth: int = 0) -> int:
+    def free_capacity(self, depth: int = 0) -> int:
         """How much more the account's frameworks may get: within every limit, and without the headroom of other roles.
         The outermost `depth` meters are ignored."""
-        room = allowed = UNLIMITED
+        capacity = allowed = UNLIMITED
         for meter in self.chain[depth:] if depth else self.chain:  # no min or max: this runs for every cut offer
             load = meter.load
             if load < meter.guarantee:
-                room += meter.guarantee - load
-            if room > (left := meter.limit - load):
-                room = left
+                capacity += meter.guarantee - load
+            if capacity > (left := meter.limit - load):
+                capacity = left
                 if left < 0:  # not all guarantees below can be kept, and together they get only what the limit allows
-                    room = 0
+                    capacity = 0
                     allowed = min(allowed, max(0, left + meter.below))
-        return room if room < allowed else allowed
+        return capacity if capacity < allowed else allowed
 
 
 class QuotaAccount:
@@ -145,7 +145,7 @@ class QuotaAccount:
 
     @contextmanager
     def counting_as_reclaimable(self) -> Iterator[None]:
-        """The charges in this block are of elastic work, and so leave the others' room in the cluster as it is."""
+        """The charges in this block are of elastic work, and so leave the others' capacity in the cluster as it is."""
         meters = self.chain[0].meters
         loads = [meter.load for meter in meters]
         yield
@@ -154,15 +154,15 @@ class QuotaAccount:
 
     def consume(self, vector: Vector) -> bool:
         """A faster `charge` for a vector without negative amounts. Returns whether this account and every ancestor can
-        still keep its children's headroom within its limit, with room to spare."""
-        has_room = True
+        still keep its children's headroom within its limit, with some to spare."""
+        has_capacity = True
         meter: Meter | None
         for meter in self.meters:  # `Meter.add`, shortened for two common cases: this runs for every offer
             amount = vector[meter.resource_index]
             while meter is not None and (load := meter.load) >= meter.guarantee:  # none of it was headroom
                 meter.load = load = load + amount
                 if load >= meter.limit:
-                    has_room = False
+                    has_capacity = False
                 meter = meter.parent
             if meter is None:
                 continue
@@ -171,27 +171,27 @@ class QuotaAccount:
                 while (meter := meter.parent) is not None:
                     meter.below -= amount
                     if meter.load >= meter.limit:
-                        has_room = False
+                        has_capacity = False
             elif not meter.add(amount):
-                has_room = False
-        return has_room
+                has_capacity = False
+        return has_capacity
 
     def admits(self, vector: Vector) -> bool:
-        """Whether there is room for all of `vector`, which is unreserved, and for some of every kind."""
+        """Whether there is capacity for all of `vector`, which is unreserved, and for some of every kind."""
         for meter in self.meters:
             amount = vector[meter.resource_index]
             for outer in meter.chain:
-                if outer.load + amount >= outer.limit:  # only then can the room be too small
-                    room = meter.room()
-                    if not room or room < amount:
+                if outer.load + amount >= outer.limit:  # only then can the capacity be too small
+                    capacity = meter.free_capacity()
+                    if not capacity or capacity < amount:
                         return False
                     break
         return True
 
-    def room(self, zero: Vector, reserved_for: str = "*", *, borrows: bool = False) -> list[int]:
-        """The room for each kind. Resources that are reserved for a role count as consumed by it and its ancestors
+    def free_capacity(self, zero: Vector, reserved_for: str = "*", *, borrows: bool = False) -> list[int]:
+        """The free capacity for each kind. Resources that are reserved for a role count as consumed by it and its ancestors
         already, so only the accounts below that role bound them. Who `borrows` need not leave other guarantees free."""
-        room = [UNLIMITED] * len(zero)
+        capacity = [UNLIMITED] * len(zero)
         depth = (
             0
             if reserved_for in ("*", REVOCABLE)
@@ -200,15 +200,15 @@ class QuotaAccount:
         if borrows:
             depth = max(depth, 1)
         for meter in self.meters:
-            room[meter.resource_index] = meter.room(depth)
-        return room
+            capacity[meter.resource_index] = meter.free_capacity(depth)
+        return capacity
 
-    def user_room(self, zero: Vector) -> list[int]:
-        """The room for each kind in the allowances. They bound reserved resources too."""
-        room = [UNLIMITED] * len(zero)
+    def user_capacity(self, zero: Vector) -> list[int]:
+        """The free capacity for each kind in the allowances. They bound reserved resources too."""
+        capacity = [UNLIMITED] * len(zero)
         for allowance in self.allowances:
-            room = list(map(min, room, allowance.room(zero)))
-        return room
+            capacity = list(map(min, capacity, allowance.free_capacity(zero)))
+        return capacity
 
     def charge_user(self, vector: Vector, sign: int = 1) -> None:
         """Like `charge`, only in the allowances: for reserved resources, which the role consumes already."""
@@ -244,16 +244,16 @@ class UserAccount(QuotaAccount):
         self.charge_user(vector, sign)
 
     def consume(self, vector: Vector) -> bool:
-        has_room = super().consume(vector)
+        has_capacity = super().consume(vector)
         for allowance in self.allowances:
-            has_room &= allowance.consume(vector)
-        return has_room
+            has_capacity &= allowance.consume(vector)
+        return has_capacity
 
     def admits(self, vector: Vector) -> bool:
         return super().admits(vector) and all(allowance.admits(vector) for allowance in self.allowances)
 
-    def room(self, zero: Vector, reserved_for: str = "*", *, borrows: bool = False) -> list[int]:
-        return list(map(min, super().room(zero, reserved_for, borrows=borrows), self.user_room(zero)))
+    def free_capacity(self, zero: Vector, reserved_for: str = "*", *, borrows: bool = False) -> list[int]:
+        return list(map(min, super().free_capacity(zero, reserved_for, borrows=borrows), self.user_capacity(zero)))
 
 
 class QuotaBook:

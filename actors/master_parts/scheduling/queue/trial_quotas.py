@@ -46,14 +46,14 @@ class TrialQuotas:
         if account is not None:
             account.charge_user(vector, sign)
 
-    def user_room(self, job: QueueEntry) -> list[int]:
+    def user_capacity(self, job: QueueEntry) -> list[int]:
         """Return how much more of each kind, reserved or not, the limits for each user would allow the job."""
         account = self.account_of(job)
-        return [UNLIMITED] * len(self._zero) if account is None else account.user_room(self._zero)
+        return [UNLIMITED] * len(self._zero) if account is None else account.user_capacity(self._zero)
 
-    def room(self, job: QueueEntry) -> list[int]:
+    def free_capacity(self, job: QueueEntry) -> list[int]:
         """Return how much more of each unreserved kind the quotas would allow the job."""
         account = self.account_of(job)
         if account is None:
             return [UNLIMITED] * len(self._zero)
-        return account.room(self._zero, borrows=job.borrows_guarantees)
+        return account.free_capacity(self._zero, borrows=job.borrows_guarantees)

@@ -32,7 +32,7 @@ LINGER_S = 1.0
 REPORT_S = 10.0
 """Interval at which closed connections are reported to the master."""
 ACCEPTS_A_TURN = 64
-_NO_ROOM = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.ETOOMANYREFS)
+_OUT_OF_RESOURCES = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.ETOOMANYREFS)
 _ANSWER = b"HTTP/1.1 %s\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s"
 _UNAVAILABLE = b"503 Service Unavailable\r\nRetry-After: 5", b"this master's HTTP gateway is not running\n"
 _HTTP_IS_OFF = (
@@ -127,11 +127,11 @@ class SharingProcess:
             try:
                 connection, _ = self._public.accept()
             except OSError as error:
-                if error.errno != errno.EAGAIN and error.errno in _NO_ROOM:
+                if error.errno != errno.EAGAIN and error.errno in _OUT_OF_RESOURCES:
                     self._epoll.unregister(self._public)
                     self._accept_again_s = time.monotonic() + RETRY_S
                     self._close_oldest(1)
-                if error.errno in _NO_ROOM:
+                if error.errno in _OUT_OF_RESOURCES:
                     return
                 continue  # the client has already disconnected
             connection.settimeout(0)
@@ -210,7 +210,7 @@ class SharingProcess:
         try:
             inner = self._connect_to_master(newcomer.socket)
         except OSError as error:
-            if error.errno in _NO_ROOM:
+            if error.errno in _OUT_OF_RESOURCES:
                 return False
             self._forget(newcomer).close()  # the master is ending, or the client has left
             return True
@@ -241,7 +241,7 @@ class SharingProcess:
             try:
                 socket.send_fds(gateway, [b"\0"], [newcomer.socket.fileno()])
             except OSError as error:
-                if error.errno not in _NO_ROOM:
+                if error.errno not in _OUT_OF_RESOURCES:
                     self._drop_gateway(descriptor)
                 continue
             self._forget(newcomer).close()

@@ -78,7 +78,7 @@ class RelayRequests:
             elif not request.host and request.command & ~socks.FORWARDED != socks.ANSWER:
                 refusal.pop_all()
                 self._grant_here(connection, request)
-            elif not self._has_room(origin := connection.getpeername()[0]):
+            elif not self._is_below_limit(origin := connection.getpeername()[0]):
                 return False
             else:
                 token = os.urandom(socks.TOKEN_CHARS // 2).hex()
@@ -89,7 +89,7 @@ class RelayRequests:
                 refusal.pop_all()
         return True
 
-    def _has_room(self, origin: str) -> bool:
+    def _is_below_limit(self, origin: str) -> bool:
         def fits() -> bool:
             return len(self._origins) + self._counts[origin] < self._most
 

@@ -12,7 +12,7 @@ import { byNeed, jobName, jobState, noJobs, progress } from "./work.js";
 const MAX_LEGEND = 16;
 const MAX_JOBS = 12;
 const MAX_OWN_ENDED = 5;
-const FEW_HOSTS = 8; // they fit in one line, which leaves more room for the chart and the events
+const FEW_HOSTS = 8; // they fit in one line, which leaves more space for the chart and the events
 
 function legend(ui) {
   const roles = Object.entries(model.summary.roles).filter(([role, used]) => used[ui.kind] > 0 || role === ui.role);
@@ -181,7 +181,7 @@ export function roles(ui) {
   const row = ({ role, used, tasks, weight, limits, guarantees }) => {
     const limit = limits[KINDS[kind]];
     const words = `${amount(used[kind], kind)}${limit === undefined ? "" : ` of ${amount(limit, kind)}`}`;
-    const share = bar([[used[kind], "", colourOf(role in model.summary.roles ? role : "")], [(limit ?? 0) - used[kind], "room"]], Math.max(capacity, limit ?? 0), words);
+    const share = bar([[used[kind], "", colourOf(role in model.summary.roles ? role : "")], [(limit ?? 0) - used[kind], "free-quota"]], Math.max(capacity, limit ?? 0), words);
     const indent = `padding-left:${16 * (role.split("/").length - 1)}px`;
     return [
       role ? html`<a data-row style=${indent} href=${filtered("tasks", `role:${role}`)}>${role}</a>` : roleText(role),

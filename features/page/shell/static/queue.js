@@ -28,7 +28,7 @@ export function placeFacts(ui, job) {
   </dl>`;
 }
 
-/** Give each bar the lowest room that is free at its start, in several pieces if that room is not in one. */
+/** Give each bar the lowest space that is free at its start, in several pieces if that space is not in one. */
 function stack(bars) {
   const pieces = [];
   for (const bar of bars.toSorted((a, b) => a.start_us - b.start_us || endOf(b) - endOf(a))) {

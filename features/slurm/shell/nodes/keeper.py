@@ -185,7 +185,7 @@ class _Keeper:
         while command.status is None:
             ready, _, _ = select.select([self._wakeup, *command.outputs], [], [])
             for descriptor in command.outputs.keys() & ready:
-                command.read_output(descriptor)  # or it might wait for room to write
+                command.read_output(descriptor)  # or it might wait for space to write
             if self._wakeup in ready:
                 os.read(self._wakeup, PIECE_BYTES)
                 command.reap()

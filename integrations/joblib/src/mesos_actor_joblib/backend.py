@@ -18,7 +18,7 @@ from mesos_actor_joblib.capacity import cluster_capacity
 from mesos_actor_joblib.pools import Pool, Results
 
 DEFAULTS: dict[str, Any] = {"name": "joblib", "cpus": 1, "mem": 1024}
-"""A worker needs room for importing scikit-learn, and `n_jobs=-1` needs a size that is the same on all hosts."""
+"""A worker needs memory for importing scikit-learn, and `n_jobs=-1` needs a size that is the same on all hosts."""
 PARAMETERS = sorted(inspect.signature(ClusterExecutor).parameters.keys() - {"max_workers", "options"})
 """The backend's options other than the keys of a job file."""
 JOBLIB_HINTS = frozenset({"context", "max_nbytes", "mmap_mode", "prefer", "require", "temp_folder", "verbose"})

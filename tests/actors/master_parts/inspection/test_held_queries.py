@@ -70,7 +70,7 @@ def test_the_present_row_is_told_when_the_time_is_up(hold_ms: int, after_ms: int
     assert told(world) == [["active"]]
 
 
-def test_one_client_cannot_take_all_the_room_and_a_lost_link_frees_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_client_cannot_take_all_the_space_and_a_lost_link_frees_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(held_queries, "MAX_HELD", 4)
     world = World()
     framework = world.framework()

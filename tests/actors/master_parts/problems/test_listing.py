@@ -37,7 +37,7 @@ def test_a_healthy_cluster_has_no_problems_even_while_a_service_starts_and_is_up
     assert list(problem_lines(rows(sim, "status")[0])) == ["No problems.", ""]
 
 
-def test_copies_without_room_are_a_problem_until_there_is_room() -> None:
+def test_copies_without_free_capacity_are_a_problem_until_there_is_free_capacity() -> None:
     sim = cluster(agents=1)
     submit(sim, "service", WEB | {"cpus": 3})
     sim.run(8)
@@ -99,7 +99,7 @@ def batch(name: str, **task: Any) -> dict[str, Any]:
     return {"name": name, "role": "ads", "task": [{"name": "t", "command": ["sleep", "9000"], "cpus": 3} | task]}
 
 
-@pytest.mark.parametrize("agents", [1, 3], ids=["for room", "for the quota"])
+@pytest.mark.parametrize("agents", [1, 3], ids=["for capacity", "for the quota"])
 def test_batches_that_wait_their_turn_are_no_problem(agents: int) -> None:
     sim = cluster(agents=agents)
     ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("ads"), limits={"cpus": 6_000}),)), "cluster")
@@ -123,7 +123,7 @@ def test_a_gang_whose_turn_never_comes_is_a_problem_on_a_busy_cluster(agents: in
     assert words in problem["text"]
 
 
-def test_a_batch_whose_room_a_service_holds_is_a_problem() -> None:
+def test_a_batch_whose_capacity_a_service_holds_is_a_problem() -> None:
     sim = cluster(agents=1)
     submit(sim, "service", WEB)
     sim.run(5)
@@ -282,7 +282,7 @@ def test_the_advice_comes_from_the_known_cause() -> None:
         ({"instances": 9}, "ann may no longer use the role 'web'"),
     ],
 )
-def test_room_is_not_blamed_for_other_causes(fields: dict[str, Any], cause: str) -> None:
+def test_capacity_is_not_blamed_for_other_causes(fields: dict[str, Any], cause: str) -> None:
     sim = cluster(agents=1, resources="cpus:4;mem:1024;ports:[31000-31003]")
     make_teams(sim)
     submit(sim, "service", WEB | {"role": "web"} | fields)

@@ -76,10 +76,10 @@ def count_by_fit(demand: Demand, host: DrawnHost, peers: list[DrawnHost]) -> int
     for peer in peers:
         counted.add(peer.spec)
 
-    room = request.room_in(host.spec, host.offer.resources, ALL_SLOTS)
+    capacity = request.free_capacity_in(host.spec, host.offer.resources, ALL_SLOTS)
     if not host.offer.unlisted_ports:
-        room -= Load(request.kinds.zero, ports=((UNLISTED_PORT, UNLISTED_PORT),))
-    return min(WAITING, fit(request, host.spec, room, counted).count)
+        capacity -= Load(request.kinds.zero, ports=((UNLISTED_PORT, UNLISTED_PORT),))
+    return min(WAITING, fit(request, host.spec, capacity, counted).count)
 
 
 @given(KEYS, st.tuples(hosts("h0"), hosts("h1"), hosts("h2")), st.lists(st.integers(0, 2), max_size=5))

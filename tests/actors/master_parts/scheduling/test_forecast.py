@@ -146,7 +146,7 @@ def test_a_task_that_waits_for_a_port_or_a_relation_starts_when_their_holder_end
     assert "ahead in the queue" not in json.dumps(rows(sim, "why", framework_id=job))
 
 
-def test_a_job_that_turns_free_room_down_is_promised_no_start(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_job_that_turns_free_capacity_down_is_promised_no_start(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(BatchGroup, "_is_too_long_for", lambda *_: True)  # a reason of which the master knows nothing
     sim = cluster(1)
     job = batch(sim, "choosy", 600, cpus=1)

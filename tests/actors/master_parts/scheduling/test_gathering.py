@@ -45,7 +45,7 @@ def mean_tasks(sim: SimCluster, last_s: float, *, of_guest: bool = True) -> floa
     return sum(max(0, min(task.end_s, sim.now_s) - max(task.start_s, sim.now_s - last_s)) for task in chosen) / last_s
 
 
-def run_until_room_gathers(sim: SimCluster) -> None:
+def run_until_capacity_gathers(sim: SimCluster) -> None:
     sim.until(lambda: bool(sim.leader.scheduling.state.gatherings.on), 200)
     sim.run(0.01)
 
@@ -84,7 +84,7 @@ def test_a_guest_reaches_its_share(keys: dict[str, Any], fair_tasks: int) -> Non
 )
 def test_why_tells_what_was_declined_what_gathers_and_what_helps(way: str, goal: str) -> None:
     sim = played(0, sweep(100), guest(way=way))
-    run_until_room_gathers(sim)
+    run_until_capacity_gathers(sim)
 
     declined, gathering, advice = why(sim, "ann", "ann")[0]["declined"]
     assert "such as cpus:1" in declined
@@ -97,7 +97,7 @@ def test_the_first_launch_ends_the_guessing() -> None:
     sim = played(4, sweep(100), guest(task_s=1_000), host_count=3)
     sim.until(lambda: bool(sim.frameworks[0].framework.tasks), 200)
     sim.run(0.01)
-    run_until_room_gathers(sim)
+    run_until_capacity_gathers(sim)
 
     assert "cpus:2;mem:32MiB (the size of its tasks)" in why(sim, "ann", "ann")[0]["declined"][1]
 
@@ -129,7 +129,7 @@ def test_a_guest_finds_the_only_host_with_gpus() -> None:
 
 
 @pytest.mark.slow
-def test_room_that_does_not_grow_is_given_back() -> None:
+def test_capacity_that_does_not_grow_is_given_back() -> None:
     notebook = batch(0, "notebook", 100_000, "bo")
     sim = played(400, notebook, sweep(), guest(resources="cpus:4;mem:32"), host_count=1)
 
@@ -148,7 +148,7 @@ def test_nothing_is_kept_on_a_host_that_is_not_busy() -> None:
 
 def test_nothing_is_kept_for_a_guest_that_has_suppressed_its_offers() -> None:
     sim = played(0, sweep(100), guest(idle_s=NEVER_S))
-    run_until_room_gathers(sim)
+    run_until_capacity_gathers(sim)
 
     idler = sim.frameworks[0].framework
     idler.on_timer = lambda _name: idler.suppress()
@@ -178,7 +178,7 @@ def test_nothing_is_kept_for_a_guest_at_the_limit_of_its_quota() -> None:
 )
 def test_a_whole_task_gathers_also_in_a_full_cluster_with_quotas(quota: workload.SetQuota) -> None:
     sim = played(0, quota, sweep(100), guest(role="a", resources="cpus:3;mem:32", way="offer_filters"))
-    run_until_room_gathers(sim)
+    run_until_capacity_gathers(sim)
 
     assert "cpus:3;mem:32MiB (the size of its tasks)" in why(sim, "ann", "ann")[0]["declined"][1]
 
@@ -229,7 +229,7 @@ def test_a_guess_in_a_small_quota_pauses_other_teams_only_briefly() -> None:
 def test_all_guests_of_a_team_together_keep_no_more_than_its_quota() -> None:
     team = (guest(f"user{number}", role="a", way="offer_filters", resources="cpus:4;mem:32") for number in range(3))
     sim = played(0, workload.SetQuota(0, "a", limit_cpus=4), sweep(30), *team, host_count=3)
-    run_until_room_gathers(sim)
+    run_until_capacity_gathers(sim)
     sim.run(60)
 
     assert mean_tasks(sim, 60, of_guest=False) >= 7.9
@@ -237,7 +237,7 @@ def test_all_guests_of_a_team_together_keep_no_more_than_its_quota() -> None:
 
 def test_nothing_is_kept_for_a_guest_that_has_crashed() -> None:
     sim = played(0, sweep(200), guest(idle_s=NEVER_S))
-    run_until_room_gathers(sim)
+    run_until_capacity_gathers(sim)
 
     sim.frameworks[0].crash()
     sim.run(20)
@@ -263,7 +263,7 @@ def test_a_guess_rents_nothing() -> None:
 @pytest.mark.parametrize(
     "quota", [workload.SetQuota(0, "a", limit_cpus=6), workload.SetQuota(0, "a", each_user_cpus=6)], ids=["team", "own"]
 )
-def test_room_that_gathers_in_a_quota_rents_nothing(quota: workload.SetQuota) -> None:
+def test_capacity_that_gathers_in_a_quota_rents_nothing(quota: workload.SetQuota) -> None:
     idler = guest("bo", role="a", idle_s=NEVER_S, refuse_s=30)
     sim = played(250, workload.ApplyPool(0, POOL), quota, sweep(100, role="a", gpus=0, placement="spread"), idler)
 

@@ -100,7 +100,7 @@ def test_no_turn_of_the_leader_grows_with_tasks_or_jobs(host_count: int, job_cou
         world.await_rows(what)
     world.await_rows("why", framework_id=waiting[-1])
 
-    # Room comes free, for which the leader plans; and an urgent job makes it look for victims.
+    # Capacity comes free, for which the leader plans; and an urgent job makes it look for victims.
     for number in range(3):
         entry = world.master.cluster.frameworks[filler].tasks[task(f"t0.{number}").task_id]
         world.update(filler, entry.agent_id, TaskState.FINISHED, entry.task_id, agent="h0")

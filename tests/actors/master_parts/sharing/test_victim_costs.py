@@ -122,7 +122,7 @@ def test_a_copy_whose_host_has_just_lost_power_is_not_relied_on() -> None:
     assert running(sim, "urgent") == 0
 
 
-def test_members_that_are_down_keep_their_room() -> None:
+def test_members_that_are_down_keep_their_capacity() -> None:
     sim = hosts(3, cpus=1)
     serve(sim, "db", 3, command=["sim-task", "2", "1"], backoff="1m", **STORE)
     urge(sim, "batch", 3)

@@ -104,7 +104,7 @@ def test_included_files_travel_to_the_host(tmp_path: Path, line: str) -> None:
     assert list(built(["carried.txt"]).rglob("solver-1.dist-info"))
 
 
-def test_a_package_takes_room_once_and_until_its_last_environment_goes(
+def test_a_package_takes_space_once_and_until_its_last_environment_goes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(building, "hold", lambda _: False)

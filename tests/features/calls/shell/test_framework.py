@@ -252,10 +252,10 @@ def test_only_the_calls_fail_whose_modules_cannot_be_stored(attempts: int) -> No
     bench = Bench()
     sendings = submit_with_modules(bench, "large", "")
     for _ in range(attempts):
-        bench.post(ModulesSent("large", error="no room", may_retry=attempts > 1))
+        bench.post(ModulesSent("large", error="no space", may_retry=attempts > 1))
 
     assert len(sendings) == attempts
-    assert bench.settled == {0: (b"", "the call's code cannot be sent: no room")}
+    assert bench.settled == {0: (b"", "the call's code cannot be sent: no space")}
     assert len(bench.offer()) == 1
 
 

@@ -94,7 +94,7 @@ def test_a_call_submitted_while_the_scheduler_ends_fails_with_its_reason(idle: I
     assert isinstance(future.exception(PATIENCE_S), BrokenExecutor)
 
 
-def test_large_calls_wait_for_room_and_one_alone_never_does(idle: Idle, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_calls_wait_for_space_and_one_alone_never_does(idle: Idle, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(call_futures, "MAX_PENDING_BYTES", 10)
     calls = started(idle)
     first = calls.submit(CallContent(Parcel(Manifest(bytes(11)))))
@@ -110,16 +110,16 @@ def test_large_calls_wait_for_room_and_one_alone_never_does(idle: Idle, monkeypa
     assert len(second) == 1
 
 
-def test_a_shared_part_takes_room_once_until_its_last_call_ends() -> None:
-    room = call_futures._Capacity(10)
+def test_a_shared_part_takes_space_once_until_its_last_call_ends() -> None:
+    capacity = call_futures._Capacity(10)
     shared, other = ([Part(digest, call_futures.MAX_PENDING_BYTES - 10)] for digest in (b"a", b"b"))
-    assert all(room.reserve(1, parts, wait=False) for parts in ([], shared, shared))
+    assert all(capacity.reserve(1, parts, wait=False) for parts in ([], shared, shared))
 
     for _ in range(2):
-        assert not room.reserve(1, other, wait=False)
-        room.leave(1, shared)
+        assert not capacity.reserve(1, other, wait=False)
+        capacity.leave(1, shared)
 
-    assert room.reserve(1, other, wait=False)
+    assert capacity.reserve(1, other, wait=False)
 
 
 def test_a_callback_that_submits_cannot_hold_up_the_end(idle: Idle) -> None:

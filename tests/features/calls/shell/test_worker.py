@@ -376,7 +376,7 @@ def test_a_value_that_does_not_fit_fails_its_call_with_both_sizes(host: Host, mo
     (status,) = told_by(worker.give("t1", call_with(bytes(4 * MIB))))
 
     _, error = opened((status.data,))
-    assert isinstance(error, OSError) and "need 4.0 MiB" in str(error) and "has room for 3." in str(error)
+    assert isinstance(error, OSError) and "need 4.0 MiB" in str(error) and "has space for 3." in str(error)
     assert [fetched_mib(worker, os.urandom(3 * MIB)) for _ in range(2)] == [3, 3]  # the first gives way
     (host.directory / "other").unlink()
 

@@ -423,7 +423,7 @@ def test_only_instances_that_differ_in_nothing_but_their_index_travel_as_ranges(
 
 
 @pytest.mark.parametrize(("limit", "expected"), [({}, 0), ({"max_running": 4}, 1)])
-def test_a_success_renews_the_demand_only_if_it_makes_room_below_max_running(
+def test_a_success_renews_the_demand_only_if_it_frees_a_slot_below_max_running(
     limit: dict[str, int], expected: int
 ) -> None:
     batch = state({"name": "t", "instances": 6, **limit})

@@ -65,8 +65,8 @@ def test_every_kind_of_wait_is_a_record_that_a_new_leader_only_reads() -> None:
     queue = Queue()
     sim = queue.sim
     running = queue.submit(seconds=20)
-    for_room = queue.submit()
-    for_job = queue.submit(after=[for_room])
+    for_capacity = queue.submit()
+    for_job = queue.submit(after=[for_capacity])
     for_time = queue.submit(start_at=sim.world.now_us // 1_000_000 + 40)
     held = queue.submit(hold=True)
     assert queue.with_scheduler() == [running]
@@ -85,7 +85,7 @@ def test_every_kind_of_wait_is_a_record_that_a_new_leader_only_reads() -> None:
     assert outcome(sim, for_time) == "finished"
     instruct(sim, held, "update", hold=False)
     assert outcome(sim, held) == "finished"
-    assert queue.started == [running, for_room, for_job, for_time, held]
+    assert queue.started == [running, for_capacity, for_job, for_time, held]
     sim.check()
 
 
@@ -115,7 +115,7 @@ def test_planted_bug_a_new_leader_offers_at_once(monkeypatch: pytest.MonkeyPatch
     assert starts_across_a_failover() == [0, 1, 0, 2]
 
 
-def test_jobs_that_get_room_together_start_in_order_however_slowly_they_wake() -> None:
+def test_jobs_that_get_capacity_together_start_in_order_however_slowly_they_wake() -> None:
     queue = Queue()
     jobs = [queue.submit(seconds=5), *(queue.submit(cpus=1) for _ in range(6))]
     assert queue.with_scheduler() == jobs[:1]
@@ -127,7 +127,7 @@ def test_jobs_that_get_room_together_start_in_order_however_slowly_they_wake() -
     assert queue.started == jobs
 
 
-def test_an_array_is_dormant_between_its_tasks_and_a_gang_gets_all_its_room() -> None:
+def test_an_array_is_dormant_between_its_tasks_and_a_gang_gets_all_its_capacity() -> None:
     queue = Queue()
     array = queue.submit(instances=2)
     spec = batch(seconds=20, instances=2, cpus=2)
@@ -234,7 +234,7 @@ def test_a_change_of_a_dormant_job_replaces_its_stored_wait() -> None:
 
 
 def test_jobs_are_dormant_also_while_the_registry_cannot_store_that(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(registry_state._APPLY, SetJobWait, lambda *_: NotApplied("full", "no room"))
+    monkeypatch.setitem(registry_state._APPLY, SetJobWait, lambda *_: NotApplied("full", "no space"))
     queue = Queue()
     jobs = [queue.submit(seconds=15), queue.submit(), queue.submit()]
     assert queue.with_scheduler() == jobs[:1]

@@ -199,7 +199,7 @@ def test_a_version_that_broke_down_after_its_rollout_is_not_returned_to() -> Non
     assert clock.service.version == 0
 
 
-def test_a_service_that_was_short_of_room_can_be_updated() -> None:
+def test_a_service_that_was_short_of_capacity_can_be_updated() -> None:
     """The third copy never finds a host."""
     clock = Clock(running(instances=2))
     clock.service.scale(3)

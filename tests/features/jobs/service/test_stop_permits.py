@@ -83,7 +83,7 @@ def test_members_that_await_an_election_are_not_stopped_as_being_down_anyway() -
         ({"volume": {"name": "data", "size": 512}}, "a further disk"),
     ],
 )
-def test_a_member_runs_on_until_its_host_has_room_for_the_new_version(change: dict[str, Any], obstacle: str) -> None:
+def test_a_member_runs_on_until_its_host_has_capacity_for_the_new_version(change: dict[str, Any], obstacle: str) -> None:
     scene = StoreScene()
     scene.apply("web", instances=4, mem=1_500, disk=800, ports={"http": 110})
 
@@ -108,7 +108,7 @@ def test_a_member_is_not_stopped_on_a_host_that_would_not_take_it_again() -> Non
     assert scene.stopped() == []
 
 
-def test_the_queue_does_not_get_the_added_room_while_a_member_stops() -> None:
+def test_the_queue_does_not_get_the_added_capacity_while_a_member_stops() -> None:
     scene = StoreScene(shutdown_delay="10s")
     tasks = {"name": "t", "command": ["sim-task", "40", "0", "varies"], "instances": 500, "mem": 32}
     submit(scene.sim, "batch", {"name": "sweep", "task": [tasks]})

@@ -38,7 +38,7 @@ def test_as_many_are_replaced_at_a_time_as_is_asked(parallel: int | str) -> None
     assert clock.killed == ["web.0.1", "web.1.1"]
 
 
-def test_where_there_is_no_room_for_one_more_a_copy_is_ended_first() -> None:
+def test_where_there_is_no_capacity_for_one_more_a_copy_is_ended_first() -> None:
     clock = applied("stop-first")
     for index in range(3):
         assert clock.service.place(offer(), clock.now) == []
@@ -70,7 +70,7 @@ def test_an_update_stops_when_its_version_does_not_come_up(order: str) -> None:
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_an_update_waits_for_room_until_its_deadline(order: str) -> None:
+def test_an_update_waits_for_capacity_until_its_deadline(order: str) -> None:
     """No agent is big enough: the offers that come are too small for the new version, and not for the one before."""
     clock = applied(order, cpus=1_000)
     clock.step()

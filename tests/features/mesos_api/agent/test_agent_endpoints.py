@@ -65,7 +65,7 @@ def test_a_capability_that_mesos_does_not_know_is_left_out() -> None:
     assert shown["framework_info"]["capabilities"] == [{"type": "MULTI_ROLE"}]
 
 
-def test_stalled_downloads_of_one_principal_leave_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_downloads_of_one_principal_leave_space_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(files, "MAX_READ_BYTES", 2)
     scene = busy()
     query = f"path={sandbox(scene, 'done')}/stdout"

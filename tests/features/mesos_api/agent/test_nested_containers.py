@@ -182,7 +182,7 @@ def test_zeromq_sessions_are_bounded_start_once_and_end_when_silent() -> None:
     assert sessions(scene) == []
 
 
-def test_input_streams_without_a_session_take_neither_much_memory_nor_the_room_of_others() -> None:
+def test_input_streams_without_a_session_take_neither_much_memory_nor_the_space_of_others() -> None:
     scene = Scene(sleeper("t"))
     launch(scene)
     idle = [scene.get("/api/v1", "bob", method="POST", headers=STREAMED, more=True) for _ in range(MAX_INPUTS)]

@@ -80,7 +80,7 @@ def test_streams_end_when_another_master_leads(cluster: Cluster) -> None:
     assert cluster.told(listen(cluster))[0]["type"] == "SUBSCRIBED"
 
 
-def test_the_oldest_listener_makes_room(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_oldest_listener_makes_space(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_streams, "MAX_STREAMS", 2)
     exchanges = [listen(cluster) for _ in range(3)]
 

@@ -250,7 +250,7 @@ def test_unanswered_offers_of_one_framework_are_bounded() -> None:
     assert {F2: len(run(core))} == {F2: 3}
 
 
-def test_an_answer_makes_room_for_another_offer() -> None:
+def test_an_answer_frees_capacity_for_another_offer() -> None:
     core = cluster(*["cpus:1;mem:32"] * 10, bound_permille=300)
     first, second, _ = run(core)
 
@@ -281,7 +281,7 @@ def test_the_first_offer_may_pass_the_bound() -> None:
     assert agents(core) == ["a1"]
 
 
-def test_a_cluster_that_grows_makes_room() -> None:
+def test_a_cluster_that_grows_frees_capacity() -> None:
     core = cluster(BIG, BIG, bound_permille=500)
     assert len(run(core)) == 1
     core.add_agent(A3, parse("cpus:100;mem:9000;gpus:1"), Attributes(), {})

@@ -98,7 +98,7 @@ def with_a_wide_job_between_two_small_ones() -> SchedulerCore:
     return core
 
 
-def test_room_that_is_kept_on_a_guess_is_reviewed_without_any_event() -> None:
+def test_capacity_that_is_kept_on_a_guess_is_reviewed_without_any_event() -> None:
     core = with_a_wide_job_between_two_small_ones()
 
     assert served(core) == [0]

@@ -11,7 +11,7 @@ from mesos_actor.actors.master_parts.inspection.consumption import consumption
 from mesos_actor.actors.master_parts.scheduling import Allocation, SchedulerCore
 from mesos_actor.actors.master_parts.scheduling.host import Claim
 from mesos_actor.actors.master_parts.scheduling.offers import run
-from mesos_actor.actors.master_parts.scheduling.room import Load
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.values import Demand
@@ -82,7 +82,7 @@ def test_an_inactive_agent_is_no_headroom() -> None:
     assert cpus(offers(core)) == {"b": 1}
 
 
-def test_room_that_one_agent_frees_is_offered_on_another_despite_an_older_filter() -> None:
+def test_capacity_that_one_agent_frees_is_offered_on_another_despite_an_older_filter() -> None:
     core = build([FOUR], ["a"], quota("a", limits="cpus:3"))
     framework, role = FrameworkId("a"), Role("a")
     core.add_agent(AgentId("full"), Resources.of(cpus=2), Attributes(), {(framework, role): Resources.of(cpus=2)})

@@ -93,7 +93,7 @@ def test_a_silent_connection_is_closed_after_a_timeout(monkeypatch: pytest.Monke
         assert speaks.recv(100) == b"still there"
 
 
-def limit_with_room_for(count: int) -> int:
+def limit_that_allows(count: int) -> int:
     """The limit at which descriptors run short after `count` more, whichever ones earlier tests have left open."""
     gc.collect()  # garbage must not give its descriptors back later
     free = [os.dup(0) for _ in range(count)]
@@ -104,14 +104,14 @@ def limit_with_room_for(count: int) -> int:
 
 def test_when_descriptors_run_short_the_oldest_silent_ones_go() -> None:
     """Both ends of a connection are in this process, so the last few of the 40 clients are too many."""
-    with sharing(limit_with_room_for(80)) as port, port.connect(GREETING) as speaks, port.accept() as inner:
+    with sharing(limit_that_allows(80)) as port, port.connect(GREETING) as speaks, port.accept() as inner:
         clients = [port.connect() for _ in range(40)]
         try:
             assert clients[0].recv(1) == b""
             assert port.control.recv(100).startswith(b"crowded=")
             with port.connect(GREETING) as newest, port.accept() as another:
-                another.send(b"there is room")
-                assert newest.recv(100) == b"there is room"
+                another.send(b"there is space")
+                assert newest.recv(100) == b"there is space"
             clients[-1].setblocking(False)
             with pytest.raises(BlockingIOError):
                 clients[-1].recv(1)

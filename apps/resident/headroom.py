@@ -1,4 +1,4 @@
-"""Whether the limits of our cgroup, such as a task's, leave room for a resident, which must not get work killed."""
+"""Whether the limits of our cgroup, such as a task's, leave headroom for a resident, which must not get work killed."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ TO_START = Headroom(memory_bytes=96 << 20, processes=24)
 TO_STAY = Headroom(memory_bytes=48 << 20, processes=16)
 """For the next command, and for what the other processes may take before the resident looks again."""
 UNLIMITED = Headroom(memory_bytes=1 << 60, processes=1_000)
-"""Tells a cgroup in which room may soon be short from others. systemd limits the processes of every login."""
+"""Tells a cgroup in which headroom may soon be short from others. systemd limits the processes of every login."""
 _LEAST_ADDRESS_SPACE_BYTES = 1 << 30
 """A worker has the modules of all commands, so it would fail at a tight `ulimit -v` that its command alone can meet."""
 _OWN_CGROUPS = Path("/proc/self/cgroup")
 _MOUNT = Path("/sys/fs/cgroup")
 
 
-def has_room(needed: Headroom) -> bool:
+def has_headroom(needed: Headroom) -> bool:
     """Whether that much is free. Raises OSError."""
     for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
         soft_bytes, _ = resource.getrlimit(kind)
         if 0 <= soft_bytes < _LEAST_ADDRESS_SPACE_BYTES:
             return False
-    return all(_has_room_in(cgroup, needed) for cgroup in _cgroups())
+    return all(_has_headroom_in(cgroup, needed) for cgroup in _cgroups())
 
 
 def _cgroups() -> Iterator[Path]:
@@ -46,7 +46,7 @@ def _cgroups() -> Iterator[Path]:
             yield from (_MOUNT / path for path in (own, *own.parents))
 
 
-def _has_room_in(cgroup: Path, needed: Headroom) -> bool:
+def _has_headroom_in(cgroup: Path, needed: Headroom) -> bool:
     max_processes = _read_limit(cgroup / "pids.max")
     if max_processes is not None and max_processes - int((cgroup / "pids.current").read_text()) < needed.processes:
         return False

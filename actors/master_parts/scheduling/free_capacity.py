@@ -55,7 +55,7 @@ class Load(msgspec.Struct, frozen=True, gc=False):
         return bool(shortfall.ports and ranges.intersect(shortfall.ports, self.ports))
 
 
-class Room(msgspec.Struct, frozen=True, gc=False):
+class FreeCapacity(msgspec.Struct, frozen=True, gc=False):
     """What is free on one host. An amount is negative if more has been promised than the host has."""
 
     free: Vector
@@ -64,26 +64,26 @@ class Room(msgspec.Struct, frozen=True, gc=False):
     """How many of the ports among the host's resources are free."""
     slots: int = ALL_SLOTS
 
-    def __sub__(self, load: Load) -> Room:
+    def __sub__(self, load: Load) -> FreeCapacity:
         """Return what is left beside `load`."""
         taken_ports = ranges.union(self.taken_ports, load.ports) if load.ports else self.taken_ports
         free = tuple(map(sub, self.free, load.vector))
-        return Room(free, taken_ports, self.port_count - load.port_count, self.slots - load.slots)
+        return FreeCapacity(free, taken_ports, self.port_count - load.port_count, self.slots - load.slots)
 
-    def __add__(self, load: Load) -> Room:
-        """Return the room after `load` has ended."""
+    def __add__(self, load: Load) -> FreeCapacity:
+        """Return the free capacity after `load` has ended."""
         taken_ports = ranges.subtract(self.taken_ports, load.ports) if load.ports else self.taken_ports
         free = tuple(map(add, self.free, load.vector))
-        return Room(free, taken_ports, self.port_count + load.port_count, self.slots + load.slots)
+        return FreeCapacity(free, taken_ports, self.port_count + load.port_count, self.slots + load.slots)
 
-    def __and__(self, other: Room) -> Room:
-        """Return what is free in both rooms."""
+    def __and__(self, other: FreeCapacity) -> FreeCapacity:
+        """Return what is free in both capacities."""
         free = tuple(map(min, self.free, other.free))
         taken_ports = ranges.union(self.taken_ports, other.taken_ports)
-        return Room(free, taken_ports, min(self.port_count, other.port_count), min(self.slots, other.slots))
+        return FreeCapacity(free, taken_ports, min(self.port_count, other.port_count), min(self.slots, other.slots))
 
     def shortfall(self, load: Load) -> Load:
-        """Return the part of `load` for which there is no room. That part is false if nothing is missing."""
+        """Return the part of `load` for which there is no free capacity. That part is false if nothing is missing."""
         vector = tuple(map(_missing, load.vector, self.free))
         ports = ranges.intersect(load.ports, self.taken_ports) if load.ports else ()
         return Load(vector, ports, _missing(load.port_count, self.port_count), _missing(load.slots, self.slots))

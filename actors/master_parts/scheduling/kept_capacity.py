@@ -1,11 +1,11 @@
-"""Keeps the room of a service's copy while that copy is down.
+"""Keeps the capacity of a service's copy while that copy is down.
 
-The room stays allocated to the service, as if the copy still ran. So it counts in the service's share and quota, and
-offers need no rule for it. A room is never more than its copy has had, so it needs no check against the quotas. If part
-of the room is not free, as after a reboot with fewer resources, the rest is taken as soon as it becomes free. When the
-copy is due to start, its room is opened for one search of the service alone (offers/run.py).
+The capacity stays allocated to the service, as if the copy still ran. So it counts in the service's share and quota, and
+offers need no rule for it. Kept capacity is never more than its copy has had, so it needs no check against the quotas. If part
+of the capacity is not free, as after a reboot with fewer resources, the rest is taken as soon as it becomes free. When the
+copy is due to start, its capacity is opened for one search of the service alone (offers/run.py).
 
-The service's scheduler says which rooms to keep, and the master adds those of copies whose end the scheduler has not
+The service's scheduler says what capacity to keep, and the master adds that of copies whose end the scheduler has not
 heard of yet (sharing/ended_copies.py).
 """
 
@@ -26,18 +26,18 @@ from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.resources.ranges import Ranges
 
 MAX_UNUSED_US = 600 * 1_000_000
-"""A room is given up if its copy is due for this long, and does not start although the host takes tasks."""
+"""Kept capacity is given up if its copy is due for this long, and does not start although the host takes tasks."""
 
 
 class Keeping(msgspec.Struct, eq=False):
-    """The rooms that are kept for one job on one host."""
+    """The capacity that is kept for one job on one host."""
 
     waiting: Resources = NOTHING
-    """The rooms of the copies that are in their back-off."""
+    """The capacity of the copies that are in their back-off."""
     due: Resources = NOTHING
-    """The rooms of the copies that may start."""
+    """The capacity of the copies that may start."""
     held: Resources = NOTHING
-    """What is allocated for those rooms."""
+    """What is allocated for that capacity."""
     due_since_us: int = 0
     """When `due` was first opened."""
     is_given_up: bool = False
@@ -51,8 +51,8 @@ class Keeping(msgspec.Struct, eq=False):
         return host.unlisted(self.wanted().ranges("ports"))
 
 
-class KeptRooms:
-    """All kept rooms. `on_change` is told of each host whose free resources have changed."""
+class KeptCapacity:
+    """All kept capacity. `on_change` is told of each host whose free resources have changed."""
 
     def __init__(
         self,
@@ -75,30 +75,30 @@ class KeptRooms:
         return bool(self._by_job)
 
     def on(self, agent_id: AgentId) -> Mapping[QueueEntry, Keeping]:
-        """Return the rooms on one host, by job."""
+        """Return the kept capacity on one host, by job."""
         return self._by_host.get(agent_id, {})
 
     def of(self, job: QueueEntry) -> Mapping[AgentId, Keeping]:
-        """Return the rooms of one job, by host."""
+        """Return the kept capacity of one job, by host."""
         return self._by_job.get(job, {})
 
     def held(self, job: QueueEntry, agent_id: AgentId) -> Resources:
-        """Return what is allocated for the job's rooms on one host."""
+        """Return what is allocated for the job's kept capacity on one host."""
         keeping = self.on(agent_id).get(job)
         return NOTHING if keeping is None else keeping.held
 
     def is_due(self, job: QueueEntry, host: Host, holder: QueueEntry) -> bool:
-        """Whether the room that is kept for `holder` on the host is one in which `job` may start now."""
+        """Whether the capacity that is kept for `holder` on the host is where `job` may start now."""
         keeping = self.on(host.agent_id).get(job)
         return holder is job and keeping is not None and bool(keeping.due)
 
     # -- what is to be kept
 
-    def replace(self, job: QueueEntry, rooms: Iterable[KeptRoom]) -> None:
-        """Keep exactly these rooms for the job."""
+    def replace(self, job: QueueEntry, capacities: Iterable[KeptRoom]) -> None:
+        """Keep exactly this capacity for the job."""
         wishes: dict[AgentId, Keeping] = {}
-        for room in rooms:
-            _add_room(wishes.setdefault(room.agent_id, Keeping()), room)
+        for capacity in capacities:
+            _add_capacity(wishes.setdefault(capacity.agent_id, Keeping()), capacity)
 
         for agent_id, keeping in list(self.of(job).items()):
             wish = wishes.get(agent_id)
@@ -113,12 +113,12 @@ class KeptRooms:
             self._insert(job, agent_id, keeping)
             self.fill(agent_id, job)
 
-    def add(self, job: QueueEntry, room: KeptRoom) -> None:
-        """Keep one more room for the job. It is filled when the ended task's own resources have come back."""
-        if room.agent_id not in self.of(job):
-            self._insert(job, room.agent_id, Keeping())
-        _add_room(self.of(job)[room.agent_id], room)
-        self._added[room.agent_id] = job
+    def add(self, job: QueueEntry, capacity: KeptRoom) -> None:
+        """Keep further capacity for the job. It is filled when the ended task's own resources have come back."""
+        if capacity.agent_id not in self.of(job):
+            self._insert(job, capacity.agent_id, Keeping())
+        _add_capacity(self.of(job)[capacity.agent_id], capacity)
+        self._added[capacity.agent_id] = job
 
     def _insert(self, job: QueueEntry, agent_id: AgentId, keeping: Keeping) -> None:
         self._by_job.setdefault(job, {})[agent_id] = keeping
@@ -136,18 +136,18 @@ class KeptRooms:
     # -- allocation
 
     def fill(self, agent_id: AgentId, owner: QueueEntry | None = None) -> None:
-        """Allocate what the host's kept rooms lack, as far as it is free. Call this whenever resources become free.
+        """Allocate what the host's kept capacity lacks, as far as it is free. Call this whenever resources become free.
 
-        `owner` has just held those resources. Its rooms come first, or one that is short could take another's.
+        `owner` has just held those resources. Its kept capacity comes first, or a job that is short could take another's.
         """
-        rooms = self._by_host.get(agent_id)
-        if rooms is None:
+        capacities = self._by_host.get(agent_id)
+        if capacities is None:
             return
-        for job, keeping in sorted(rooms.items(), key=lambda pair: pair[0] is not owner):
+        for job, keeping in sorted(capacities.items(), key=lambda pair: pair[0] is not owner):
             self._fill_one(job, agent_id, keeping, keeping.wanted())
 
     def fill_added(self) -> None:
-        """Fill the rooms that were added since the last call. Call this before anything is offered."""
+        """Fill the kept capacity that was added since the last call. Call this before anything is offered."""
         while self._added:
             self.fill(*self._added.popitem())
 
@@ -175,7 +175,7 @@ class KeptRooms:
             self._on_change(host)
 
     def release(self, job: QueueEntry, agent_id: AgentId) -> None:
-        """Free what is allocated for the job's rooms on one host, until the next `fill`."""
+        """Free what is allocated for the job's kept capacity on one host, until the next `fill`."""
         keeping = self.on(agent_id).get(job)
         if keeping is not None and keeping.held:
             host = self._hosts[agent_id]
@@ -184,12 +184,12 @@ class KeptRooms:
             self._on_change(host)
 
     def release_host(self, agent_id: AgentId) -> None:
-        """Free all that is allocated for rooms on one host, until the next `fill`."""
+        """Free all that is allocated for kept capacity on one host, until the next `fill`."""
         for job in self.on(agent_id):
             self.release(job, agent_id)
 
     def open_due(self, job: QueueEntry, now_us: int, *, are_limits_final: bool) -> list[Host]:
-        """Free the rooms of the job's copies that may start, until the next `fill`. Returns their hosts.
+        """Free the capacity of the job's copies that may start, until the next `fill`. Returns their hosts.
 
         Limits are not final while a new leader waits for the agents' reports.
         """
@@ -212,8 +212,8 @@ class KeptRooms:
         return opened
 
     def _blocks_other_copies(self, job: QueueEntry) -> bool:
-        """Whether only the rooms of several services keep the job's role above a limit, which was lowered since their
-        copies started. Each copy would then wait for the others' rooms."""
+        """Whether only the kept capacity of several services keeps the job's role above a limit, which was lowered since their
+        copies started. Each copy would then wait for the others' capacity."""
         if job.account is None:
             return False
 
@@ -221,15 +221,15 @@ class KeptRooms:
             if meter.consumed <= meter.limit:
                 continue
             sharing = [other for other in self._by_job if other.account and meter in other.account.all_meters()]
-            rooms = (keeping.held for other in sharing for keeping in self._by_job[other].values())
-            kept = sum(self._kinds.vector(held)[meter.resource_index] for held in rooms)
+            capacities = (keeping.held for other in sharing for keeping in self._by_job[other].values())
+            kept = sum(self._kinds.vector(held)[meter.resource_index] for held in capacities)
             if len(sharing) > 1 and meter.consumed - kept < meter.limit:
                 return True
         return False
 
 
-def _add_room(keeping: Keeping, room: KeptRoom) -> None:
-    if room.is_due:
-        keeping.due += room.resources
+def _add_capacity(keeping: Keeping, capacity: KeptRoom) -> None:
+    if capacity.is_due:
+        keeping.due += capacity.resources
     else:
-        keeping.waiting += room.resources
+        keeping.waiting += capacity.resources

@@ -1,7 +1,7 @@
-"""The room on a move's target for the tasks that follow the volumes.
+"""The capacity on a move's target for the tasks that follow the volumes.
 
-The target may be full of batch tasks. The services' room is kept as those end (scheduling/kept_rooms.py), and the
-services stop only when all of it is there. The move's record has the rooms, so a new leader keeps them too.
+The target may be full of batch tasks. The services' capacity is kept as those end (scheduling/kept_capacity.py), and the
+services stop only when all of it is there. The move's record has the capacity, so a new leader keeps it too.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resource, Resources, port_resources, total
 
 
-def rooms_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ranges.Ranges) -> tuple[MovedRoom, ...]:
-    """Return the room of each service among the tasks. A room never has more than its tasks have now."""
-    rooms: dict[FrameworkId, Resources] = {}
+def capacities_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ranges.Ranges) -> tuple[MovedRoom, ...]:
+    """Return the capacity of each service among the tasks. It is never more than its tasks have now."""
+    capacities: dict[FrameworkId, Resources] = {}
     for task in tasks:
         if task.framework_id in cluster.services:
-            room = task.room()
-            picked_ports = Resource("ports", ranges=ranges.subtract(room.ranges("ports"), fixed_ports))
-            room = room.without(Resources((picked_ports,)).normalized())
-            rooms[task.framework_id] = rooms.get(task.framework_id, Resources()) + room
-    return tuple(MovedRoom(framework_id, room) for framework_id, room in rooms.items())
+            capacity = task.held_capacity()
+            picked_ports = Resource("ports", ranges=ranges.subtract(capacity.ranges("ports"), fixed_ports))
+            capacity = capacity.without(Resources((picked_ports,)).normalized())
+            capacities[task.framework_id] = capacities.get(task.framework_id, Resources()) + capacity
+    return tuple(MovedRoom(framework_id, capacity) for framework_id, capacity in capacities.items())
 
 
 def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource) -> tuple[ranges.Ranges, ranges.Ranges]:
@@ -72,7 +72,7 @@ def find_possible_owners(cluster: ClusterState, volume: Resource) -> dict[str, F
     return services
 
 
-def check_room(
+def check_capacity(
     cluster: ClusterState, target: AgentEntry, role: str, tasks: Sequence[TaskEntry], needs: Resources
 ) -> None:
     """Raise InvalidInput unless the tasks, and also `needs`, will fit when the target's batch tasks have ended."""
@@ -82,22 +82,22 @@ def check_room(
         if framework_id not in cluster.frameworks or not is_batch(cluster.frameworks[framework_id].job)
     )
     kept = total(keeping.held for keeping in cluster.scheduling.state.kept.on(target.agent_id).values())
-    room = target.total.without(lasting).without(kept).for_role(role)
-    room -= room.volumes()
+    capacity = target.total.without(lasting).without(kept).for_role(role)
+    capacity -= capacity.volumes()
 
-    for needed in (total(task.room() for task in tasks), needs):
+    for needed in (total(task.held_capacity() for task in tasks), needs):
         for name, amount in needed.scalars().items():
-            if amount > room.scalar(name):
+            if amount > capacity.scalar(name):
                 raise InvalidInput(
-                    f"the host lacks the free {name} for the tasks that use the volume; make room there first"
+                    f"the host lacks the free {name} for the tasks that use the volume; free up capacity there first"
                 )
 
     fixed_ports = needs.ranges("ports")
-    taken = ranges.subtract(fixed_ports, ranges.union(room.ranges("ports"), target.unlisted_ports()))
+    taken = ranges.subtract(fixed_ports, ranges.union(capacity.ranges("ports"), target.unlisted_ports()))
     host = cluster.scheduling.state.hosts[target.agent_id]
-    for moved in rooms_of(cluster, tasks, fixed_ports):
+    for moved in capacities_of(cluster, tasks, fixed_ports):
         info = cluster.frameworks[moved.framework_id].info
-        allowed = room.ranges("ports")
+        allowed = capacity.ranges("ports")
         if cluster.may_fix_ports(info):
             allowed = ranges.union(allowed, target.unlisted_ports())
         allowed = ranges.subtract(allowed, host.closed_ports(port_owner(info)))
@@ -106,10 +106,10 @@ def check_room(
         raise InvalidInput(f"the service cannot have its port {taken[0][0]} there; choose another host")
 
 
-def has_rooms(cluster: ClusterState, move: VolumeMove) -> bool:
-    """Whether all room that is to be kept for the move's services on its target has become free."""
+def has_capacity(cluster: ClusterState, move: VolumeMove) -> bool:
+    """Whether all capacity that is to be kept for the move's services on its target has become free."""
     state = cluster.scheduling.state
-    services = {room.framework_id for room in move.rooms}
+    services = {capacity.framework_id for capacity in move.rooms}
     for job, keeping in state.kept.on(move.target).items():
         if job.framework_id not in services:
             continue
@@ -121,11 +121,11 @@ def has_rooms(cluster: ClusterState, move: VolumeMove) -> bool:
     return True
 
 
-def rooms_without_tasks(move: VolumeMove, tasks: Sequence[TaskEntry]) -> list[MovedRoom]:
-    """Return the parts of the move's rooms that these tasks do not fill."""
-    rooms = []
-    for room in move.rooms:
-        filled = total(task.room() for task in tasks if task.framework_id == room.framework_id)
-        if not room.resources.error() and (rest := room.resources.without(filled)):
-            rooms.append(MovedRoom(room.framework_id, rest))
-    return rooms
+def capacities_without_tasks(move: VolumeMove, tasks: Sequence[TaskEntry]) -> list[MovedRoom]:
+    """Return the parts of the move's capacity that these tasks do not fill."""
+    capacities = []
+    for capacity in move.rooms:
+        filled = total(task.held_capacity() for task in tasks if task.framework_id == capacity.framework_id)
+        if not capacity.resources.error() and (rest := capacity.resources.without(filled)):
+            capacities.append(MovedRoom(capacity.framework_id, rest))
+    return capacities

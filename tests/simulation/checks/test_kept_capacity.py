@@ -1,4 +1,4 @@
-"""On a full cluster, a copy that has run keeps its room, and a replacement goes before the queue."""
+"""On a full cluster, a copy that has run keeps its capacity, and a replacement goes before the queue."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ CASES = [
 
 
 @pytest.mark.parametrize(("trouble", "shape"), CASES)
-def test_a_waiting_batch_never_gets_the_room_of_a_copy(trouble: Trouble, shape: str) -> None:
+def test_a_waiting_batch_never_gets_the_capacity_of_a_copy(trouble: Trouble, shape: str) -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", backoff="4s", **SHAPES[shape])
     sim.play([db, batch(5, "long", 10_000, user="bo", cpus=0.5), *trouble(sim, db)])
@@ -88,7 +88,7 @@ def test_a_copy_starts_again_at_once(trouble: Trouble) -> None:
     assert second.start_s - first.end_s < 0.2
 
 
-def test_the_room_is_kept_in_the_quota_too() -> None:
+def test_the_capacity_is_kept_in_the_quota_too() -> None:
     sim = hosts("cpus:4")
     db = service(1, "db", role="lab", backoff="4s")
     sim.play([workload.SetQuota(0, "lab", limit_cpus=1), db, batch(5, "long", 1_000, role="lab"), *crash(sim, db)])
@@ -142,7 +142,7 @@ def test_an_update_to_a_smaller_size_can_be_taken_back(after_s: int, has_failove
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("old", "new"), [({"cpus": 2}, {"cpus": 1}), ({"mem": 1_000}, {"mem": 200})], ids=str)
-def test_a_failed_update_to_a_smaller_size_finds_room_to_roll_back(old: dict[str, Any], new: dict[str, Any]) -> None:
+def test_a_failed_update_to_a_smaller_size_finds_capacity_to_roll_back(old: dict[str, Any], new: dict[str, Any]) -> None:
     sim = hosts("cpus:2")
     db = service(0, "db", update={"order": "stop-first"}, **old)
     sim.play([db, batch(5, "long", 10_000, user="bo"), update(db, command=["sim-task", "1", "1"], **new)])
@@ -169,7 +169,7 @@ def test_a_copy_keeps_the_reservation_that_it_has_run_on() -> None:
     assert len(runs_of(sim, "t.")) == 1
 
 
-def test_a_rented_host_stays_for_a_room_and_why_names_that_host() -> None:
+def test_a_rented_host_stays_for_capacity_and_why_names_that_host() -> None:
     sim = hosts()
     sim.play([workload.ApplyPool(0, POOL), service(1, "db", backoff="60s"), workload.CrashTask(50 * SECOND_US, "db")])
     sim.run(100)
@@ -181,7 +181,7 @@ def test_a_rented_host_stays_for_a_room_and_why_names_that_host() -> None:
 
 
 @pytest.mark.parametrize("order", ["scale", "cancel"])
-def test_the_room_is_free_when_the_copy_is_no_longer_wanted(order: str) -> None:
+def test_the_capacity_is_free_when_the_copy_is_no_longer_wanted(order: str) -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", backoff="60s")
     end: workload.AnyStep = workload.CancelJob(30 * SECOND_US, "db")
@@ -195,7 +195,7 @@ def test_the_room_is_free_when_the_copy_is_no_longer_wanted(order: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_copy_that_keeps_failing_gives_its_room_up_and_status_says_so() -> None:
+def test_a_copy_that_keeps_failing_gives_its_capacity_up_and_status_says_so() -> None:
     sim = hosts("cpus:1")
     db = service(0, "db", command=["sim-task", "1", "1"])
     applied_again = workload.OrderJob(300 * SECOND_US, "db", instructions.Apply(db.file))
@@ -205,7 +205,7 @@ def test_a_copy_that_keeps_failing_gives_its_room_up_and_status_says_so() -> Non
 
     sim.run(400)
     assert len(runs_of(sim, "t.")) == 1
-    assert "given up its room" in problems(sim)
+    assert "given up its capacity" in problems(sim)
     sim.check()
 
 
@@ -244,7 +244,7 @@ def beside_a_full_host(trouble: Trouble, seconds: int, **keys: Any) -> SimCluste
 
 
 @pytest.mark.parametrize("trouble", [lost_host, drain, start_first])
-def test_a_replacement_gets_the_next_room_that_comes_free(trouble: Trouble) -> None:
+def test_a_replacement_gets_the_next_capacity_that_comes_free(trouble: Trouble) -> None:
     sim = beside_a_full_host(trouble, 50)
     sim.run(60)
 
@@ -254,7 +254,7 @@ def test_a_replacement_gets_the_next_room_that_comes_free(trouble: Trouble) -> N
 
 
 @pytest.mark.parametrize("trouble", [lost_host, drain, start_first])
-def test_a_replacement_takes_the_room_of_preemptible_work_of_any_age(trouble: Trouble) -> None:
+def test_a_replacement_takes_the_capacity_of_preemptible_work_of_any_age(trouble: Trouble) -> None:
     sim = beside_a_full_host(trouble, 10_000, preemptible=True)
     sim.run(55)
 

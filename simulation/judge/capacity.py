@@ -19,7 +19,7 @@ JOINING_S = 10
 LEAVING_S = 60
 """An ephemeral host takes no work in its last half minute, and the judge expects none in twice that time."""
 MAX_FAILING_S = 600
-"""For this long, a copy that keeps failing owns its room."""
+"""For this long, a copy that keeps failing owns its capacity."""
 QUICK_FAILURE_S = 5
 """Copies that have run for less than this have certainly failed in a row."""
 MAX_DOUBLINGS = 5
@@ -70,27 +70,27 @@ class Vacancies:
 
     @classmethod
     def during(cls, facts: Facts, from_s: float, to_s: float) -> Vacancies:
-        """The room that was free all the time in between."""
+        """The capacity that was free all the time in between."""
         hosts = [host for host in facts.record.hosts if is_open(facts, host, from_s, to_s)]
-        holders = chain(facts.record.processes, facts.record.held_rooms)
+        holders = chain(facts.record.processes, facts.record.held_capacities)
         present = (process for process in holders if process.overlaps(from_s, to_s))
         return cls(facts, hosts, (process for process in present if not facts.is_written_off(process, from_s)), to_s)
 
     def without(self, processes: Iterable[Process]) -> Vacancies:
-        """The room that there would be if these processes had ended."""
+        """The capacity that there would be if these processes had ended."""
         ended = set(processes)
         return Vacancies(
             self.facts, self.hosts, (process for process in self.processes if process not in ended), self.time_s
         )
 
-    def beside_kept_rooms(self, job: JobTrace, since_s: float) -> Vacancies:
-        """The room that is left for this job, if other services' copies that were down since then still hold theirs."""
+    def beside_kept_capacity(self, job: JobTrace, since_s: float) -> Vacancies:
+        """The capacity that is left for this job, if other services' copies that were down since then still hold theirs."""
         kept = []
         for instance, copies in self.facts.attempts.items():
             if not instance.group and instance.job is not job and self.facts.is_wanted(instance.job, since_s):
                 earlier = [copy for copy in copies if copy.start_s <= self.time_s]
                 is_down = bool(earlier) and not any(copy.overlaps(since_s, self.time_s) for copy in earlier)
-                if is_down and right_to_room(self.facts, earlier, since_s) is Exemption.ROOM_IS_KEPT:
+                if is_down and right_to_capacity(self.facts, earlier, since_s) is Exemption.CAPACITY_IS_KEPT:
                     kept.append(earlier[-1])
                 kept += _kept_for_rollback(self.facts, earlier, since_s)
         return Vacancies(self.facts, self.hosts, [*self.processes, *kept], self.time_s)
@@ -100,11 +100,11 @@ class Vacancies:
         return Vacancies(self.facts, hosts, self.processes, self.time_s)
 
     def fits(self, request: Request) -> bool:
-        """Whether the request has room on the hosts and in the quotas."""
+        """Whether the request has free capacity on the hosts and in the quotas."""
         return self.has_space(request) and self.quota_obstacle(request) is None
 
     def has_space(self, request: Request) -> bool:
-        """Whether the request has room on the hosts. A driver's workers must fit wherever the driver goes."""
+        """Whether the request has free capacity on the hosts. A driver's workers must fit wherever the driver goes."""
         counts = self._count_on_hosts(request)
         if self._count_within_distances(request, counts) < request.count:
             return False
@@ -119,7 +119,7 @@ class Vacancies:
         return all(self._fits_beside_driver(request, workers, host) for host in counts)
 
     def hosts_for(self, request: Request) -> list[Host]:
-        """The hosts that have room for one of the request's tasks."""
+        """The hosts that have capacity for one of the request's tasks."""
         return list(self._count_on_hosts(request))
 
     def _fits_wherever_its_volume_is(self, request: Request) -> bool:
@@ -208,7 +208,7 @@ class Vacancies:
         return sum((Counter(host.amounts) for host in hosts), Counter[str]())
 
     def right_before(self, job: JobTrace, service: ServiceFile) -> Exemption | None:
-        """Why the job may take the room that a copy of the service owns, or needs for its replacement."""
+        """Why the job may take the capacity that a copy of the service owns, or needs for its replacement."""
         role = job.file.role
         priority = max(file.priority for file in self.facts.files(job, 0, self.time_s))
         if role == service.role and priority > service.priority:
@@ -259,9 +259,9 @@ class Vacancies:
         return None
 
 
-def right_to_room(facts: Facts, copies: list[Process], time_s: float) -> Exemption | None:
-    """Whether the last of one index's copies has left its room to the next, or has given that room up. None if the
-    room was taken away, or no next copy is wanted."""
+def right_to_capacity(facts: Facts, copies: list[Process], time_s: float) -> Exemption | None:
+    """Whether the last of one index's copies has left its capacity to the next, or has given that capacity up. None if the
+    capacity was taken away, or no next copy is wanted."""
     last = copies[-1]
     job = facts.instance_of[last].job
     running = {copy.index for copy in facts.of_job[job] if copy.start_s <= time_s < copy.works_until_s}
@@ -274,11 +274,11 @@ def right_to_room(facts: Facts, copies: list[Process], time_s: float) -> Exempti
     is_quick = all(copy.end_s - copy.start_s < QUICK_FAILURE_S for copy in failures[:-1])
     if failures and is_quick and last.end_s - failures[-1].end_s > MAX_FAILING_S:
         return Exemption.KEEPS_FAILING
-    return Exemption.ROOM_IS_KEPT
+    return Exemption.CAPACITY_IS_KEPT
 
 
 def _kept_for_rollback(facts: Facts, copies: list[Process], time_s: float) -> list[Process]:
-    """The part of one index's room that its last copy does not use, while a stop-first update may still fail."""
+    """The part of one index's capacity that its last copy does not use, while a stop-first update may still fail."""
     if len(copies) < 2:
         return []
     last = copies[-1]
@@ -332,7 +332,7 @@ def _may_be_set_aside(facts: Facts, host: Host, from_s: float, to_s: float) -> b
 
 
 def obstacle_on(facts: Facts, request: Request, host: Host, time_s: float) -> Exemption | None:
-    """Why an open host with room does not take this request."""
+    """Why an open host with free capacity does not take this request."""
     started = [process for process in facts.of_job[request.job] if process.start_s <= time_s]
     ended_here = (process for process in started if process.host == host.name and process.end_s <= time_s)
     has_run_elsewhere = any(process.host != host.name for process in started)  # without that, no host is to blame

@@ -72,7 +72,7 @@ class DormantJobs:
             return
 
         self._processes.add(ctx, framework)
-        # A batch must not lose its turn to the jobs behind it, nor a service the rooms of its instances that are down.
+        # A batch must not lose its turn to the jobs behind it, nor a service the capacity of its instances that are down.
         if is_batch(job) or job.properties.has_service_instances:
             self._term.offers.await_demand(ctx, framework)
 

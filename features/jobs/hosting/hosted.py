@@ -121,7 +121,7 @@ def _service_progress(service: Service, now_us: int) -> Progress:
         faults.append(Fault("held-back", text=_cut(state.held_back)))
     refused = service.refused_versions.paused(now_us)
     is_refused = any(instance.failures and not instance.task_id and instance.version in refused for instance in state.watched())
-    if pending and not is_refused:  # more room would not help it
+    if pending and not is_refused:  # more capacity would not help it
         faults.append(Fault("unplaced", sum(group.count for group in pending)))
     faults += _instance_faults(state, refused, now_us)
     if service.autoscaler.error:
@@ -166,7 +166,7 @@ def _instance_faults(state: ServiceState, refused: Container[int], now_us: int) 
         text = ""
         if any(instance.room is not None and instance.room.is_given_up for instance in failing):
             text = (
-                "after ten minutes of failures, the instance has given up its room, and now waits its turn like a new "
+                "after ten minutes of failures, the instance has given up its capacity, and now waits its turn like a new "
                 "service"
             )
         yield Fault("failing", len(failing), failing[0].failed_task or state.last_task_id(failing[0]), text)

@@ -1,8 +1,8 @@
-"""What a service asks of the master: offers for its missing instances, and the rooms of those that are down. Pure.
+"""What a service asks of the master: offers for its missing instances, and the capacity of those that are down. Pure.
 
-An instance that has run owns its room (instances.py: `OwnRoom`), and its next task is a **replacement**, which goes before the
+An instance that has run owns its capacity (instances.py: `OwnRoom`), and its next task is a **replacement**, which goes before the
 queue. So does the successor of a running instance. A new or added instance waits its turn. A service that scales by itself has
-these rights only for its minimum, since its further instances take what room there is.
+these rights only for its minimum, since its further instances take what capacity there is.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ MAX_IGNORED_TASKS = 100
 
 
 class ServiceDemands:
-    """The demands and kept rooms of one moment. `homes` are the agents of the instances' volumes, and `mount_homes` those
+    """The demands and kept capacity of one moment. `homes` are the agents of the instances' volumes, and `mount_homes` those
     of the volumes in `mounts`."""
 
     def __init__(self, state: MovableService, homes: Mapping[int, AgentId], mount_homes: Mapping[str, AgentId]) -> None:
@@ -45,7 +45,7 @@ class ServiceDemands:
         state = self._state
         empty = [instance for instance in self._watched if not instance.task_id]
         owed = [instance for instance in empty if instance.room is not None and not (instance.room.is_given_up or instance.given_up)]
-        owed = [instance for instance in owed if not instance.lost_volumes]  # the job that restores them may need the room
+        owed = [instance for instance in owed if not instance.lost_volumes]  # the job that restores them may need the capacity
 
         emptied_for_update = [instance for instance in owed if instance.successor is not None and instance.successor.is_alone]
         owed = [instance for instance in owed if instance.successor is None or not instance.successor.is_alone]
@@ -56,29 +56,29 @@ class ServiceDemands:
         waiting = [instance for instance in emptied_for_update if instance.successor is not None and not instance.successor.task_id]
         return {instance.index: instance for instance in (*waiting, *owed)}
 
-    def kept_rooms(self, missing: Sequence[Missing]) -> list[KeptRoom]:
-        """Return the rooms that the master is to keep. Those of the `missing` instances are due."""
+    def kept_capacity(self, missing: Sequence[Missing]) -> list[KeptRoom]:
+        """Return the capacity that the master is to keep. That of the `missing` instances is due."""
         state = self._state
         moving = []
-        if state.draining:  # an instance that has found room elsewhere keeps that room while it stops
+        if state.draining:  # an instance that has found capacity elsewhere keeps that capacity while it stops
             stopping = (instance for instance in state.slots() if instance.agent_id in state.draining and instance.room is not None)
-            moving = [instance for instance in stopping if instance.task_id == state.has_room or instance.ending]
+            moving = [instance for instance in stopping if instance.task_id == state.task_with_capacity or instance.ending]
 
         due = {instance.index for group in missing for instance in group.instances if not instance.task_id}
-        rooms = []
+        capacities = []
         for instance in (*self._owners.values(), *moving):
-            room = instance.room
-            if room is not None and room.agent_id and room.agent_id not in state.draining:
-                resources = state.earned_size(instance) + port_resources(room.ports)
-                rooms.append(KeptRoom(room.agent_id, resources, instance.index in due, room.ended_task))
+            capacity = instance.room
+            if capacity is not None and capacity.agent_id and capacity.agent_id not in state.draining:
+                resources = state.earned_size(instance) + port_resources(capacity.ports)
+                capacities.append(KeptRoom(capacity.agent_id, resources, instance.index in due, capacity.ended_task))
 
         for instance in state.outdated() if state.spec.uses_volumes else ():
             if (growth := state.growth_of(instance)) is not None:
-                rooms.append(KeptRoom(growth.agent_id, growth.resources, instance.index in due))
-        return [*rooms, *self._rooms_for_rollback()]
+                capacities.append(KeptRoom(growth.agent_id, growth.resources, instance.index in due))
+        return [*capacities, *self._capacity_for_rollback()]
 
-    def _rooms_for_rollback(self) -> Iterator[KeptRoom]:
-        """While a stop-first update to a smaller version may still fail, the rest of each instance's old room is kept."""
+    def _capacity_for_rollback(self) -> Iterator[KeptRoom]:
+        """While a stop-first update to a smaller version may still fail, the rest of each instance's old capacity is kept."""
         state = self._state
         if not state.is_updating or state.replaces_first():
             return
@@ -101,7 +101,7 @@ class ServiceDemands:
         self, groups: Sequence[Missing], refused: Container[int] = ()
     ) -> list[tuple[Demand, Sequence[Constraint]]]:
         """Return the demands for these instances with their constraints, the replacements first. The other instances of
-        `refused` versions ask only for room that is free."""
+        `refused` versions ask only for capacity that is free."""
         found: list[tuple[Demand, Sequence[Constraint]]] = []
         for group in groups:
             replacing = [instance for instance in group.instances if self._is_replacement(instance)]
@@ -115,7 +115,7 @@ class ServiceDemands:
         return sorted(found, key=lambda pair: not pair[0].is_replacement)
 
     def _is_replacement(self, instance: Copy) -> bool:
-        # Until the service has become smaller, it would only lose the room again before the next successor is healthy.
+        # Until the service has become smaller, it would only lose the capacity again before the next successor is healthy.
         was_preempted = instance.successor is not None and instance.successor.was_preempted
         if was_preempted and self._state.can_give_up_instance and self._state.are_further_instances_spare:
             return False

@@ -30,8 +30,8 @@ class MovableService(ServiceState):
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
-        #: The `stop-first` task for which an offer had room.
-        self.has_room = TaskId("")
+        #: The `stop-first` task for which an offer had free capacity.
+        self.task_with_capacity = TaskId("")
         #: a predecessor's task -> the predecessor
         self.moving = {instance.predecessor.task_id: instance.predecessor for instance in self.instances.values() if instance.predecessor}
 
@@ -60,7 +60,7 @@ class MovableService(ServiceState):
         drained += sum(instance.ending and instance.agent_id in self.draining for instance in self.watched())
         return max(0, min(drained, self.spec.instances - max(1, self.spec.drain_minimum)))
 
-    def seeking_room(self) -> list[Missing]:
+    def seeking_capacity(self) -> list[Missing]:
         """The next `stop-first` instance to move. It is only tried on offers, not launched."""
         if self.replaces_first() or self.spec.uses_volumes:
             return []
@@ -68,13 +68,13 @@ class MovableService(ServiceState):
         seekers = [
             instance for instance in self.stranded() if instance.task_id in self.by_task and not self.draining[instance.agent_id]
         ]
-        if not seekers or any(instance.task_id == self.has_room for instance in seekers):
+        if not seekers or any(instance.task_id == self.task_with_capacity for instance in seekers):
             return []
         return [Missing(self.version_for(seekers[0]), seekers[:1], self._launch)]
 
-    def note_room(self, instance: Copy, agent_id: AgentId) -> None:
-        """An offer has shown room for a `stop-first` instance. That room is kept while the instance stops."""
-        self.has_room = instance.task_id
+    def note_capacity(self, instance: Copy, agent_id: AgentId) -> None:
+        """An offer has shown capacity for a `stop-first` instance. That capacity is kept while the instance stops."""
+        self.task_with_capacity = instance.task_id
         instance.room = OwnRoom(agent_id)
         self._persist(instance)
 
@@ -154,7 +154,7 @@ class MovableService(ServiceState):
         return self._is_down(instance) or self.may_stop(VoluntaryStop(instance.task_id, self.spec.drain_minimum))
 
     def _must_go(self, instance: Copy) -> bool:
-        return instance.agent_id in self.draining and (self.draining[instance.agent_id] or instance.task_id == self.has_room)
+        return instance.agent_id in self.draining and (self.draining[instance.agent_id] or instance.task_id == self.task_with_capacity)
 
     def _kill_predecessor(self, predecessor: Copy) -> None:
         self._forget_predecessor(predecessor)

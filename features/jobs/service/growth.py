@@ -34,7 +34,7 @@ class _Need(NamedTuple):
 
 
 class GrowingInstances:
-    """The instances that the update would stop next, and for whose new version no room has been offered yet."""
+    """The instances that the update would stop next, and for whose new version no free capacity has been offered yet."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state
@@ -47,7 +47,7 @@ class GrowingInstances:
         self._needs = []
 
     def require_for(self, instance: Copy) -> str:
-        """Ask for the room that the instance lacks for the new version. Returns what is awaited; empty if nothing is."""
+        """Ask for the capacity that the instance lacks for the new version. Returns what is awaited; empty if nothing is."""
         state = self._state
         if not state.spec.uses_volumes or state.growth_of(instance) is not None:
             return ""
@@ -64,8 +64,8 @@ class GrowingInstances:
         if need.scalars is not SMALLEST:
             lacking.append(f"a further {need.scalars.with_units()}")
         return (
-            f"{instance.task_id} runs on until its volume's host has {' and '.join(lacking) or 'room'} for the new "
-            "version; make room there, or move the volume"
+            f"{instance.task_id} runs on until its volume's host has {' and '.join(lacking) or 'capacity'} for the new "
+            "version; free up capacity there, or move the volume"
         )
 
     def _need_of(self, instance: Copy) -> _Need | None:
@@ -93,7 +93,7 @@ class GrowingInstances:
             yield demand, (parse_constraint(f"agent=={need.instance.agent_id}"),)
 
     def apply_offer(self, offer: Offer) -> bool:
-        """Keep the awaited room that is in an offer which no task takes. Returns whether there is any."""
+        """Keep the awaited capacity that is in an offer which no task takes. Returns whether there is any."""
         state = self._state
         free = offer.resources
         for need in [need for need in self._needs if need.instance.agent_id == offer.agent_id]:

@@ -123,7 +123,9 @@ class BuiltInFramework(Framework):
         """
         self._driving().update_info()
 
-    def send_request(self, request: SubmitJob | Teardown | SampleJob | PullImage | RequestStops | EditTemplates) -> None:
+    def send_request(
+        self, request: SubmitJob | Teardown | SampleJob | PullImage | RequestStops | EditTemplates
+    ) -> None:
         """Submit a job or remove another framework, with this framework's rights. A cron job's scheduler does that.
 
         Args:
@@ -134,7 +136,8 @@ class BuiltInFramework(Framework):
     def request_demand(
         self, demands: Iterable[Demand], kept_rooms: Iterable[KeptRoom] = (), identities: Identities | None = None
     ) -> None:
-        """Also declare the capacity of instances that are down, and the instances' identities. Only a submitted service can."""
+        """Also declare the capacity of instances that are down, and the instances' identities. Only a submitted service
+        can."""
         self._driving().request_demand(tuple(demands), tuple(kept_rooms), identities)
 
     def post_beyond_limit(self, value: Any) -> None:

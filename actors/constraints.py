@@ -219,7 +219,8 @@ def is_one_per_agent(constraint: Constraint) -> bool:
 
 
 def check_move_target(service: str, constraints: Iterable[str], site: Site, peers: Sequence[Site]) -> None:
-    """Raise InvalidInput unless an instance of the service may move to `site`, while its other instances stay at `peers`."""
+    """Raise InvalidInput unless an instance of the service may move to `site`, while its other instances stay at
+    `peers`."""
     for constraint in map(parse_constraint, constraints):
         neighbours = sum(peer.get(constraint.name) == site.get(constraint.name) for peer in peers)
         is_distance = constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)

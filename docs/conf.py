@@ -17,7 +17,10 @@ PAGES = [
 ]
 SECTIONS = {
     "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
-    "Run commands and batches": ("docs/work", "commands workdir packages batches sweeps training gangs mpi cron elastic"),
+    "Run commands and batches": (
+        "docs/work",
+        "commands workdir packages batches sweeps training gangs mpi cron elastic",
+    ),
     "Run services": ("docs/work", "services configuration discovery autoscaling volumes stores"),
     "Choose resources and hosts": ("docs/work", "resources memory gpus placement containers queue"),
     "Watch and debug jobs": ("docs/work", "terminal page report curves ssh notify resident"),
@@ -29,7 +32,10 @@ SECTIONS = {
     "Operate a cluster": ("docs/operate", "monitoring health troubleshooting maintenance removing-hosts recovery"),
     "Add and plan capacity": ("docs/operate", "pools providers ephemeral what-if"),
     "Reference": ("docs", "reference/job-files reference/python-api reference/cli reference/settings * reference/*"),
-    "Internals": ("docs/internals", "architecture state registry scheduler tasks jobs values hosts connections flow command-line"),
+    "Internals": (
+        "docs/internals",
+        "architecture state registry scheduler tasks jobs values hosts connections flow command-line",
+    ),
     "Contribute": (
         ".",
         "CONTRIBUTING docs/internals/recipes docs/internals/testing docs/internals/formats docs/internals/releasing "

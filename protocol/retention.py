@@ -8,8 +8,8 @@ A sandbox stays for `gc_delay` after its task has ended. Only a lack of space en
    it is noticeably above its disk request. If either would help, the side that holds more gives way, so one runaway
    task cannot wipe out everybody's results.
 
-A busy host must not live at the brim, where one large checkpoint fails before space is made. So the first two steps also
-keep some **headroom** free, but only with sandboxes of HEADROOM_MIN_AGE_S.
+A busy host must not live at the brim, where one large checkpoint fails before space is made. So the first two steps
+also keep some **headroom** free, but only with sandboxes of HEADROOM_MIN_AGE_S.
 """
 
 from __future__ import annotations

@@ -75,8 +75,8 @@ class Files(Protocol):
 
 class DirectoryFiles:
     """A real directory, created if missing and held by a lock file. Opening syncs its content, because a killed process
-    may have left data only in the page cache. `make_space` is called when the disk is full, and returns whether it freed
-    space.
+    may have left data only in the page cache. `make_space` is called when the disk is full, and returns whether it
+    freed space.
 
     Raises DiskFull if there is no space, StorageError if it cannot be opened or is locked (naming the holder).
     """

@@ -55,6 +55,7 @@ from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.raft import operator_requests
+from mesos_actor.raft.disk_status import RETRY_US, DiskStatus
 from mesos_actor.raft.files import Files
 from mesos_actor.raft.host_probes import Connect, HostProbes
 from mesos_actor.raft.log import ALONE, read_identity, write_identity
@@ -66,7 +67,6 @@ from mesos_actor.raft.operator_requests import NOBODY
 from mesos_actor.raft.progress import MasterConditions
 from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.replica import Replica
-from mesos_actor.raft.disk_status import RETRY_US, DiskStatus
 from mesos_actor.raft.rules.command_rules import entry_error
 from mesos_actor.raft.slow_disks import SlowDisks
 from mesos_actor.raft.snapshot import SnapshotStore
@@ -444,7 +444,9 @@ class RegistryPort:
         replica.tick(self._now_s())
         self._sync()
         if self.disk_status.blocked_since_us:
-            self._log("registry_keeps_again", after_s=(self._outlet.now_us() - self.disk_status.blocked_since_us) // 1_000_000)
+            self._log(
+                "registry_keeps_again", after_s=(self._outlet.now_us() - self.disk_status.blocked_since_us) // 1_000_000
+            )
             self.disk_status.blocked_since_us = 0
         if outbox := replica.outbox:
             replica.outbox = []

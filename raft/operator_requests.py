@@ -22,8 +22,8 @@ from mesos_actor.protocol.messages.registry import AnyClusterRecord
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.raft.backup import encode_in_steps
-from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.disk_status import DiskStatus
+from mesos_actor.raft.replica import Replica
 
 NOBODY = Address("")
 PIECE_BYTES = 1 << 20
@@ -80,7 +80,9 @@ class OperatorRequests:
         #: operation -> (requester, our term at the request)
         self._transfers: dict[OperationId, tuple[Request, int]] = {}
 
-    def describe(self, message: DescribeMember, leader: Address, now_s: float, disk_status: DiskStatus) -> MemberDescription:
+    def describe(
+        self, message: DescribeMember, leader: Address, now_s: float, disk_status: DiskStatus
+    ) -> MemberDescription:
         """Report this replica's status."""
         replica = self._replica
         engine = replica.engine

@@ -41,7 +41,7 @@ from mesos_actor.raft.leader import Leadership
 from mesos_actor.raft.log import Identity, Journal
 from mesos_actor.raft.membership import Membership
 from mesos_actor.raft.progress import SILENT_S, EncodedSnapshot, FollowerProgress
-from mesos_actor.raft.pysyncobj_core import RaftEngine, Timing, ElectionBackoff
+from mesos_actor.raft.pysyncobj_core import ElectionBackoff, RaftEngine, Timing
 from mesos_actor.raft.segment import REPAIR
 from mesos_actor.raft.snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
 from mesos_actor.raft.state_machine import RegistryStateMachine, Result, decode_image
@@ -247,7 +247,12 @@ class Replica:
         engine = self.engine
         if not engine.others or engine.applied_index != self.journal.last_index:
             return
-        if self.members.waiting or self._taking_over or engine.slowdown != 1 or not self._election_backoff.has_noted(engine.term):
+        if (
+            self.members.waiting
+            or self._taking_over
+            or engine.slowdown != 1
+            or not self._election_backoff.has_noted(engine.term)
+        ):
             return
 
         last_entry = (self.journal.last_index, self.journal.last_term)

@@ -245,7 +245,9 @@ class Client:
         """Let this time pass, with or without an asyncio loop."""
         await self._channel.sleep(seconds)
 
-    async def request(self, message: ChangeRequest | SubmitJob | ReadJob | Join | ResolveImage | SendWorkdir) -> OperationResult:
+    async def request(
+        self, message: ChangeRequest | SubmitJob | ReadJob | Join | ResolveImage | SendWorkdir
+    ) -> OperationResult:
         """Run an operation and return its result. Raises InvalidInput with the reason if it is refused, Unavailable if
         it may be retried later. A submission waits for a leader that is behind."""
         try:

@@ -630,7 +630,9 @@ class ZmqTransport:
         epoch = self._mint.next(time.time_ns() // 1_000)
         is_client = not is_trusted(principal)
         max_waiting = max_waiting_for(principal)
-        connection = Connection(routing_id, descriptor, principal, key, frame.node, is_client, max_waiting, Outgoing(epoch))
+        connection = Connection(
+            routing_id, descriptor, principal, key, frame.node, is_client, max_waiting, Outgoing(epoch)
+        )
         connection.born_us = monotonic_us()
         connection.read_bytes = len(part) + FRAMING_BYTES
         if not self._is_valid(connection):

@@ -295,7 +295,8 @@ class Configuration:
             self._reports.send_outdated(ctx, run, why)
 
     def _why_outdated(self, entry: _Entry, lists: dict[str, tuple[Endpoint, ...]]) -> str:
-        """Why the task must be replaced; empty if it need not. An instance that is down at its address has not moved."""
+        """Why the task must be replaced; empty if it need not. An instance that is down at its address has not
+        moved."""
         framework_id = entry.run.framework_id
         known = {name: self._lists.get((framework_id, name), (EndpointList(), 0))[0] for name in lists}
         for name, place in entry.command.given_endpoints:

@@ -43,7 +43,8 @@ Launcher = Callable[[Context, RunTasks, ContainerId], None]
 
 
 class Queue(msgspec.Struct, eq=False):
-    """The tasks of `request` that wait for the end of one of the tasks `running`. Only an array has several of those."""
+    """The tasks of `request` that wait for the end of one of the tasks `running`. Only an array has several of
+    those."""
 
     name: str
     request: RunTasks
@@ -195,7 +196,9 @@ class TaskQueues:
         waiting = self._pop_task(queue, task_id)
         record = queue.record_of(waiting)
         info = self._workload.frameworks[framework_id].info  # a later request may have changed it
-        launch(ctx, replace(queue.request, framework=info, tasks=(record.task,), queued_indexes=()), record.container_id)
+        launch(
+            ctx, replace(queue.request, framework=info, tasks=(record.task,), queued_indexes=()), record.container_id
+        )
         if (run := self._live_run(framework_id, task_id)) is None:
             queue.delete(ctx, {task_id: waiting})
             return False

@@ -330,7 +330,8 @@ class Tasks:
     def _container_launch(
         self, ctx: Context, framework: HostedFramework, request: RunTasks, run: TaskRun, command: Command
     ) -> LaunchContainer:
-        """Return the request for the containerizer. Each addition copies it, so a task gets only those that it needs."""
+        """Return the request for the containerizer. Each addition copies it, so a task gets only those that it
+        needs."""
         task = run.task
         agent_id = self._registration.identity.agent_id
         lease = self._registration.lease

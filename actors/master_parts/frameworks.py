@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
 from mesos_actor.actors.master_parts.access.principal_limits import items_error
+from mesos_actor.actors.master_parts.chunks import TIMED_OUT, ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.membership.restores import Restores
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.operators import Operators
-from mesos_actor.actors.master_parts.chunks import TIMED_OUT, ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.reconciliation import Reconciling
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
@@ -385,8 +385,8 @@ class Frameworks(TermPart):
         if was_dormant:
             for kept in mail:  # first, since an instruction may be to start nothing
                 ctx.send(sender, kept)
-            # An offer may be the capacity of a task that has ended. Under `rack:UNIQUE`, a scheduler that has not heard of
-            # that end would decline the offer, and lose its turn.
+            # An offer may be the capacity of a task that has ended. Under `rack:UNIQUE`, a scheduler that has not heard
+            # of that end would decline the offer, and lose its turn.
             self.reconciling.answer_now(ctx, framework)
             self.offers.send_outstanding(ctx, framework)
             return

@@ -186,7 +186,8 @@ class ImageLookups(TermPart):
         """Count the open questions of the lookup's team to its next agent. One whose client has gone expires."""
         team_of = self.cluster.access.team_of
         return sum(
-            other.agents[0] == lookup.agents[0] and team_of(other.request.principal) == team_of(lookup.request.principal)
+            other.agents[0] == lookup.agents[0]
+            and team_of(other.request.principal) == team_of(lookup.request.principal)
             for other in self._lookups.values()
             if other.asked_us is not None and not other.digest and ctx.now_us - other.asked_us <= ANSWER_US
         )

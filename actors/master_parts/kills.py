@@ -41,8 +41,8 @@ ENDING = TERMINAL | {TaskState.KILLING}
 
 # Operators' kill requests that no agent has confirmed yet. Pure.
 #
-# A master that loses leadership forgets its pending kills. So the operator gets `ok` only once the agent has the request,
-# and retries until then, with the next leader if necessary.
+# A master that loses leadership forgets its pending kills. So the operator gets `ok` only once the agent has the
+# request, and retries until then, with the next leader if necessary.
 
 
 class KillRequest(msgspec.Struct):
@@ -204,7 +204,9 @@ class Kills(TermPart):
                 str(id_number(task.framework_id)) for task in allowed[:MAX_NAMED]
             )
             self._answer_request(ctx, request, "ambiguous", text)
-        elif seen := [info for info in map(self._info_of, found) if self.cluster.access.may_see(request.principal, info)]:
+        elif seen := [
+            info for info in map(self._info_of, found) if self.cluster.access.may_see(request.principal, info)
+        ]:
             text = self.cluster.access.refusal_text(request.principal, seen[0], "kill")
             self._answer_request(ctx, request, "unauthorized", text)
         elif self.cluster.not_reregistered:
@@ -230,8 +232,8 @@ class Kills(TermPart):
 
     @timer("kill-requests")
     def check_requests(self, ctx: Context, _rest: str) -> None:
-        """Check the pending requests: complete those whose task has ended, send those whose task has appeared, and report
-        timeouts to the operators."""
+        """Check the pending requests: complete those whose task has ended, send those whose task has appeared, and
+        report timeouts to the operators."""
         for request in self.requests:
             late = ctx.now_us - request.since_us >= PATIENCE_US
             framework = self.cluster.frameworks.get(request.framework_id)
@@ -239,7 +241,9 @@ class Kills(TermPart):
             if not request.framework_id and not late:
                 self._request(ctx, request)
             elif request.framework_id and task is None and not self._is_connected(request.agent_id):
-                text = f"The host of '{request.message.task_id}' was lost before it confirmed the kill, so the task may "
+                text = (
+                    f"The host of '{request.message.task_id}' was lost before it confirmed the kill, so the task may "
+                )
                 self._answer_request(ctx, request, "unavailable", text + "still run; ask again if that host returns")
             elif request.framework_id and (task is None or task.state in ENDING):
                 self._answer_request(ctx, request)

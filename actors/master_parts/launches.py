@@ -495,7 +495,9 @@ class Launches(TermPart):
         outcome = self._launch(ctx, framework, grant, tasks[:allowed_count], group_problem)
 
         text = f"The task would exceed {self.limits.task_limit_text(framework.info.principal)}"
-        self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, text), tasks[allowed_count:])
+        self._drop(
+            ctx, framework, _Rejection(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, text), tasks[allowed_count:]
+        )
         return _Outcome(outcome.refused + len(tasks) - allowed_count, outcome.problem or text)
 
     def _executors(self, framework: FrameworkEntry, agent: AgentEntry) -> dict[ExecutorId, ExecutorInfo]:

@@ -17,6 +17,7 @@ from mesos_actor.actors.master_parts.access.logins import Logins
 from mesos_actor.actors.master_parts.access.secrets import Secrets
 from mesos_actor.actors.master_parts.changes import Watchers
 from mesos_actor.actors.master_parts.checkpoints import Checkpoints
+from mesos_actor.actors.master_parts.chunks import ChunkedWork
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.given_ports import GivenPorts
 from mesos_actor.actors.master_parts.image_lookups import ImageLookups
@@ -35,7 +36,6 @@ from mesos_actor.actors.master_parts.membership.restores import Restores
 from mesos_actor.actors.master_parts.membership.upgrades import Upgrades
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.operators import Operators
-from mesos_actor.actors.master_parts.chunks import ChunkedWork
 from mesos_actor.actors.master_parts.problems.reports import ProgressReports
 from mesos_actor.actors.master_parts.quarantine import Quarantine
 from mesos_actor.actors.master_parts.reconciliation import Reconciling

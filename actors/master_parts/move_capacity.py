@@ -1,7 +1,7 @@
 """The capacity on a move's target for the tasks that follow the volumes.
 
-The target may be full of batch tasks. The services' capacity is kept as those end (scheduling/kept_capacity.py), and the
-services stop only when all of it is there. The move's record has the capacity, so a new leader keeps it too.
+The target may be full of batch tasks. The services' capacity is kept as those end (scheduling/kept_capacity.py), and
+the services stop only when all of it is there. The move's record has the capacity, so a new leader keeps it too.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resource, Resources, port_resources, total
 
 
-def capacities_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ranges.Ranges) -> tuple[MovedRoom, ...]:
+def capacities_of(
+    cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ranges.Ranges
+) -> tuple[MovedRoom, ...]:
     """Return the capacity of each service among the tasks. It is never more than its tasks have now."""
     capacities: dict[FrameworkId, Resources] = {}
     for task in tasks:
@@ -32,7 +34,8 @@ def capacities_of(cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports
 
 
 def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource) -> tuple[ranges.Ranges, ranges.Ranges]:
-    """Of the ports that were picked for the volume's instance, return those that are free on the target, and the others."""
+    """Of the ports that were picked for the volume's instance, return those that are free on the target, and the
+    others."""
     service = find_owner(cluster, volume)
     if service is None or service.identities is None:
         return (), ()

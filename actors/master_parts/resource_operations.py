@@ -55,9 +55,9 @@ MAX_OPERATOR_OPERATIONS = 16
 
 
 def request_error(access: Access, principal: Principal, operations: Sequence[ResourceOperation]) -> str | None:
-    """Why `principal` may not request these operations. A team may manage what is reserved for its roles. Reserving more
-    without an offer would bypass fair sharing and quotas, so that is for operators. The exception is the disk of a new
-    volume, which the team's service would get too; the caller checks that against the quota."""
+    """Why `principal` may not request these operations. A team may manage what is reserved for its roles. Reserving
+    more without an offer would bypass fair sharing and quotas, so that is for operators. The exception is the disk of a
+    new volume, which the team's service would get too; the caller checks that against the quota."""
     if access.has(principal, "roles"):
         return None
     roles = {entry.role for operation in operations for entry in operation.resources}

@@ -114,7 +114,8 @@ class Postponed:
         return len(queue.messages) >= MAX_WAITING or self._costs_bytes[queue.team] >= MAX_PRINCIPAL_BYTES
 
     def put(self, framework: FrameworkId, team: str, message: Message, first: bool = False) -> bool:
-        """Queue a message: at the front with `first`, for the rest of the one taken last. False if there is no space."""
+        """Queue a message: at the front with `first`, for the rest of the one taken last. False if there is no
+        space."""
         queue = self._queues.get(framework) or _Queue(team)
         questions = queue.questions + _questions(message)
         if first:

@@ -12,15 +12,15 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.actors.master_parts.kills import Kills
-from mesos_actor.actors.master_parts.move_constraints import check_constraints
 from mesos_actor.actors.master_parts.move_capacity import (
+    capacities_of,
+    capacities_without_tasks,
     check_capacity,
     find_owner,
     has_capacity,
     ports_on_target,
-    capacities_of,
-    capacities_without_tasks,
 )
+from mesos_actor.actors.master_parts.move_constraints import check_constraints
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, request_error
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.disruption_budget import minimum_of
@@ -135,7 +135,9 @@ class VolumeMoves(TermPart):
             _set_note(source, move, f"the move was cancelled by '{ctx.principal}'")
             moves = _without(source, move)
         elif move is None or move.target == message.target:
-            moves = list(source.moves)  # the agent remembers the request, so a late duplicate cannot cancel a later move
+            moves = list(
+                source.moves
+            )  # the agent remembers the request, so a late duplicate cannot cancel a later move
         else:
             raise InvalidInput(f"The last move of '{message.volume_id}' is not over; see `mesos-actor volume list`")
         self.operations.set_moves(ctx, source, moves, (), message.operation_id).asker = sender
@@ -303,7 +305,11 @@ class VolumeMoves(TermPart):
         elif 0 < watch.held_since_us < ctx.now_us - CAPACITY_WAIT_MINUTES * 60 * SECOND_US:
             self._cancel(ctx, source, move, f"too few other instances were ready for {CAPACITY_WAIT_MINUTES} minutes")
         elif not (sent.digest and received.digest):
-            if received.is_ready and not watch.lacks_capacity_since_us and self._may_stop_users(ctx, source, move, watch):
+            if (
+                received.is_ready
+                and not watch.lacks_capacity_since_us
+                and self._may_stop_users(ctx, source, move, watch)
+            ):
                 watch.has_stopped_users |= self._stop_users(ctx, source, move)
             ctx.send(source.address, PollTransfer(self.term.number, received))
             ctx.send(target.address, PollTransfer(self.term.number, sent))
@@ -441,7 +447,8 @@ def _companions(cluster: ClusterState, agent: AgentEntry, volume: Resource) -> l
 
 
 def _instance_of(cluster: ClusterState, volume: Resource) -> tuple[str, str]:
-    """The service's name and the instance's index. Without the service, the shortest name keeps most volumes together."""
+    """The service's name and the instance's index. Without the service, the shortest name keeps most volumes
+    together."""
     names = possible_owners(volume.volume_id)
     if not names:
         return volume.volume_id, ""

@@ -1,8 +1,8 @@
 """Decides whether an update, a restart, a drain or the move of a volume may stop a service's ready instance now.
 
 The leader decides, because only the leader sees all of these at once. A host that has lost its power still looks
-connected for many seconds, so an instance counts only if its host has just answered. Nothing is stored: a new leader counts
-no instance whose host has not registered, and the schedulers ask again.
+connected for many seconds, so an instance counts only if its host has just answered. Nothing is stored: a new leader
+counts no instance whose host has not registered, and the schedulers ask again.
 """
 
 from __future__ import annotations

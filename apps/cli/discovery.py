@@ -38,8 +38,9 @@ def endpoints(
 ) -> None:
     """List the addresses of a service's ready instances.
 
-    An instance leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With --watch
-    and --json, each line is a JSON array. A watch continues through changes of leader and outages of the masters.
+    An instance leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With
+    --watch and --json, each line is a JSON array. A watch continues through changes of leader and outages of the
+    masters.
     """
 
     async def once(client: Client) -> None:

@@ -28,9 +28,9 @@ from mesos_actor.features.commands.shell.exec_session import (
     write_output,
 )
 from mesos_actor.features.commands.shell.ssh.config import SUFFIX, config_text
+from mesos_actor.features.jobs.shell.job_requests import signal_number
 from mesos_actor.features.jobs.shell.lookup import label
 from mesos_actor.features.jobs.shell.names import find_job, find_task, resolve, restore_case
-from mesos_actor.features.jobs.shell.job_requests import signal_number
 from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks, tasks_of
 from mesos_actor.features.jobs.summary import count_waiting, has_ended, instance_of, state_of
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
@@ -212,8 +212,8 @@ async def _waiting_reason(client: Client, target: JobTarget) -> str:
 
 
 async def _running_tasks(client: Client, target: JobTarget, purpose: str) -> list[TaskRow]:
-    """Return the running tasks of the target's job or instance. Raises Unavailable if there are none now, and NotFound if
-    the job has ended."""
+    """Return the running tasks of the target's job or instance. Raises Unavailable if there are none now, and NotFound
+    if the job has ended."""
     job = await find_job(client, target.job["framework_id"])
     if has_ended(job):
         raise NotFound(f"{label(job)} is {state_of(job)}, so there is nothing to {purpose}")

@@ -50,7 +50,9 @@ VERSIONS = (
 Name = Annotated[str, Argument(help="The service's name or number.")]
 Wait = Annotated[
     bool,
-    Option("--wait", help="Wait until every instance runs the new version; exit with 1 if that version does not come up."),
+    Option(
+        "--wait", help="Wait until every instance runs the new version; exit with 1 if that version does not come up."
+    ),
 ]
 
 
@@ -65,10 +67,10 @@ def apply(
 ) -> None:
     """Start a service, or update the service of this name instance by instance.
 
-    No instance is ended before its replacement is healthy, and a failed update returns to the last good version. Changing a
-    key that does not affect tasks (instances, update, labels, …) replaces no instance. Without `instances`, the number of
-    instances stays. A file can have several [[service]] tables, which `after` puts in order. `mesos-actor apply` does the
-    same, and also takes the other kinds of file.
+    No instance is ended before its replacement is healthy, and a failed update returns to the last good version.
+    Changing a key that does not affect tasks (instances, update, labels, …) replaces no instance. Without `instances`,
+    the number of instances stays. A file can have several [[service]] tables, which `after` puts in order. `mesos-actor
+    apply` does the same, and also takes the other kinds of file.
 
     \b
     Example: mesos-actor service apply web.toml        with web.toml:
@@ -87,8 +89,8 @@ def apply(
 
 @listing
 def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """List the services and their instances. FAILURES counts how often in a row instances have ended by their own fault: look
-    at mesos-actor tasks, and at their logs."""
+    """List the services and their instances. FAILURES counts how often in a row instances have ended by their own
+    fault: look at mesos-actor tasks, and at their logs."""
     rows: list[Row] = []
     found = live_services(cluster, "")
     for framework, shown in zip(found, jobs.describe(cluster, found), strict=True):
@@ -107,7 +109,9 @@ def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> Non
 def _notes(row: Row) -> list[str]:
     name = row["name"]
     stranded = row.get("stranded", ())
-    notes = [f"{name}: {instance} has nowhere to go, and runs until the drain's deadline at least" for instance in stranded]
+    notes = [
+        f"{name}: {instance} has nowhere to go, and runs until the drain's deadline at least" for instance in stranded
+    ]
     notes.append(rollback_text(row))
     notes += [f"{name}: {text}" for text in row.get("oversized", ())]
     reasons = filter(None, (instance.get("given_up") for instance in row["copies"]))
@@ -220,7 +224,8 @@ def rollback(
     wait: Wait = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Go back to the last good version, instance by instance and without canaries. The number of instances stays as it is."""
+    """Go back to the last good version, instance by instance and without canaries. The number of instances stays as it
+    is."""
     _change(cluster, name, instructions.Rollback(to), wait)
 
 

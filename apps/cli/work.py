@@ -13,9 +13,9 @@ from mesos_actor.apps.cli.options import CLUSTER, OfJob, number_option, seconds_
 from mesos_actor.apps.cli.output import fail, note, printable
 from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
 from mesos_actor.features.job_client.shell.jobs import instruct, read
+from mesos_actor.features.jobs.shell.job_requests import move_to_top
 from mesos_actor.features.jobs.shell.lookup import label
 from mesos_actor.features.jobs.shell.names import find_task, resolve
-from mesos_actor.features.jobs.shell.job_requests import move_to_top
 from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks
 from mesos_actor.features.jobs.summary import (
     RESTORE_ADVICE,
@@ -85,7 +85,9 @@ def _cancel_instance(cluster: Connection, target: JobTarget) -> None:
     job = target.job
     if kind_of(job) != "batch":
         retire = (
-            f"; to have one instance fewer: mesos-actor service retire {target.part}" if kind_of(job) == "service" else ""
+            f"; to have one instance fewer: mesos-actor service retire {target.part}"
+            if kind_of(job) == "service"
+            else ""
         )
         fail(
             f"{target.part} is a task of {label(job)}, which is not a batch; end the task with: mesos-actor kill "

@@ -14,7 +14,7 @@ import signal
 import socket
 import time
 
-from mesos_actor.apps.resident import peers, programs, headroom
+from mesos_actor.apps.resident import headroom, peers, programs
 from mesos_actor.apps.resident.installation import Installation
 
 IDLE_S = 300.0

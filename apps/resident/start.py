@@ -13,7 +13,7 @@ import struct
 import sys
 import time
 
-from mesos_actor.apps.resident import address, peers, headroom
+from mesos_actor.apps.resident import address, headroom, peers
 
 REPEATED_WITHIN_S = 10.0
 """A command starts a resident if the previous command began at most this long ago."""

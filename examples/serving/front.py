@@ -1,7 +1,7 @@
 """A fixed address in front of a service that scales from zero.
 
-It holds each TCP connection until an instance is ready, and gives it to the instance with the fewest. The cluster keeps the
-instances' addresses in the file `instances`, and reads the number of connections from the port `load`.
+It holds each TCP connection until an instance is ready, and gives it to the instance with the fewest. The cluster keeps
+the instances' addresses in the file `instances`, and reads the number of connections from the port `load`.
 """
 
 import asyncio

@@ -22,7 +22,8 @@ LOOK_EVERY_US = 10 * SECOND_US
 
 
 class OutdatedExecutors:
-    """Looks at intervals while any framework has such executors, which also covers lost requests and returning hosts."""
+    """Looks at intervals while any framework has such executors, which also covers lost requests and returning
+    hosts."""
 
     def __init__(self, term: LeaderTerm) -> None:
         self._cluster = term.cluster

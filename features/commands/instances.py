@@ -263,7 +263,9 @@ class InstanceScheduler(AttendedEngine):
         self._proceed()
 
     def _execute(self, request: instructions.AnyInstruction) -> bytes:
-        is_postponed = isinstance(request, instructions.Update) and (request.hold is not None or request.start_at is not None)
+        is_postponed = isinstance(request, instructions.Update) and (
+            request.hold is not None or request.start_at is not None
+        )
         if is_postponed or isinstance(request, instructions.Requeue):
             raise InvalidInput(
                 f"{self.name} runs in the foreground of `mesos-actor run`, so it cannot be held, released, requeued or "

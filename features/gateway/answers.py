@@ -47,7 +47,8 @@ MAX_LOGGED_CHARS = 1_000
 
 
 class Defect(CallError):
-    """A bug of ours has made an HTTP request fail (500). The cause is for the log, because it may describe other teams."""
+    """A bug of ours has made an HTTP request fail (500). The cause is for the log, because it may describe other
+    teams."""
 
     def __init__(self) -> None:
         super().__init__(500, "This request has met a bug of mesos-actor; the server's log has it as `request_failed`")

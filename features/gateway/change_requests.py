@@ -142,7 +142,8 @@ class ChangeRequests:
             self._done(ctx, message.operation_id, problem)
 
     def refused(self, ctx: Context, message: Refused) -> bool:
-        """Handle a refusal and return whether it concerns a request. After a leader change the request stays pending."""
+        """Handle a refusal and return whether it concerns a request. After a leader change the request stays
+        pending."""
         change = self._change_requests.get(message.operation_id)
         if change is None:
             return False

@@ -13,9 +13,9 @@ import msgspec
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.features.gateway import routes
 from mesos_actor.features.gateway.answers import answer
+from mesos_actor.features.gateway.change_requests import ChangeRequests
 from mesos_actor.features.gateway.mirroring.feed import Feed, FeedActor
 from mesos_actor.features.gateway.mirroring.mirror import Event, Mirror
-from mesos_actor.features.gateway.change_requests import ChangeRequests
 from mesos_actor.features.mesos_api.master.endpoints import EndpointChangeRequests, Endpoints
 from mesos_actor.features.mesos_api.master.event_streams import EventStreams
 from mesos_actor.features.mesos_api.master.facts import MEASURE_TERM, Facts
@@ -76,7 +76,9 @@ class MasterGateway(FeedActor):
             **EndpointChangeRequests(self.facts, operator_api).routes,
         }
         of_schedulers = (self.admission, self.scheduler_api, self.drivers)
-        self.compose(self.change_requests, self.streams, self.facts, self.page, self.page.polls, self.page.reads, *of_schedulers)
+        self.compose(
+            self.change_requests, self.streams, self.facts, self.page, self.page.polls, self.page.reads, *of_schedulers
+        )
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         if not self.page.handle_answer(ctx, sender, message):

@@ -14,12 +14,12 @@ import msgspec
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.features.gateway.answers import JSON, CallError, check_method
-from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.features.gateway.change_requests import ChangeRequests, status_of
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
-from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, ChangeRequest
+from mesos_actor.protocol.messages.clients import ChangeRequest, Instruct, KillByOperator
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.messages.scheduler import Teardown
@@ -75,7 +75,8 @@ class Actions:
         return reader | {"own": True, "kill": access.has(name, "kill"), "hosts": access.has(name, "hosts")}
 
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
-        """Send the change request; `ChangeRequests` responds with the leader's answer. Raises CallError for an invalid HTTP request."""
+        """Send the change request; `ChangeRequests` responds with the leader's answer. Raises CallError for an invalid
+        HTTP request."""
         check_method(request, "POST")
         # Another site can send this type only after a CORS preflight, which no route allows. That also covers
         # browsers whose Origin and Sec-Fetch-Site headers a proxy has removed.

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.features.gateway import routes
 from mesos_actor.features.gateway.answers import answer
+from mesos_actor.features.gateway.change_requests import ChangeRequests
 from mesos_actor.features.gateway.mirroring.feed import Feed, FeedActor
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
-from mesos_actor.features.gateway.change_requests import ChangeRequests
 from mesos_actor.features.page.server import Page
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message
@@ -19,8 +19,8 @@ from mesos_actor.protocol.senders import Sender
 
 
 class PageServer(FeedActor):
-    """Spawn it as `gateway`, in a process with the ports `reports` and `http`. The latter must give the user's HTTP requests
-    a principal that sees everything: the leader and the agents filter and authorize by the process's key."""
+    """Spawn it as `gateway`, in a process with the ports `reports` and `http`. The latter must give the user's HTTP
+    requests a principal that sees everything: the leader and the agents filter and authorize by the process's key."""
 
     def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:
         self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False, self._serve)

@@ -22,8 +22,8 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.actors.file_cursor import FileCursor
 from mesos_actor.features.gateway import routes
 from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_method
-from mesos_actor.features.gateway.mirroring.feed import Feed
 from mesos_actor.features.gateway.change_requests import ChangeRequests
+from mesos_actor.features.gateway.mirroring.feed import Feed
 from mesos_actor.features.page.actions import Actions
 from mesos_actor.features.page.budget import ROWS_PER_REQUEST, ROWS_PER_TILE, Budget
 from mesos_actor.features.page.lookups import ASKING, Finder, Lookups

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.features.gateway.answers import CallError, check_method
-from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.features.gateway.change_requests import ChangeRequests, status_of
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.keys import SPENT_LINK, secret_digest
 from mesos_actor.protocol.messages.access import SignIn

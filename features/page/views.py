@@ -217,7 +217,10 @@ def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pendi
     if sieve.hosts and (limit := _exceeded_limit(scene, role, wanted)):
         sieve.steps.append(("are within the quota", 0))
         answer = limit
-    answer = answer or "Hosts have free capacity. They may be promised to others, kept for a quota, withheld, or lack a port."
+    answer = (
+        answer
+        or "Hosts have free capacity. They may be promised to others, kept for a quota, withheld, or lack a port."
+    )
     found = {"steps": sieve.steps, "answer": answer, "among": among, "resource": scarce}
     return {"name": pending.name, "count": pending.count, **found}
 

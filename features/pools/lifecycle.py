@@ -300,7 +300,10 @@ class Lifecycle:
         """Return records for the listed hosts that have none. One whose agent may still return gets time for that."""
         unknown = sorted((self._listed or frozenset()) - {host.name for host in self.hosts})
         allowed_count = MAX_POOL_HOSTS - len(self.hosts)
-        return [PoolHost(name, "running" if name in agents else "starting", now_us, now_us) for name in unknown[:allowed_count]]
+        return [
+            PoolHost(name, "running" if name in agents else "starting", now_us, now_us)
+            for name in unknown[:allowed_count]
+        ]
 
 
 def _is_connected(agent: AnyAgent) -> bool:

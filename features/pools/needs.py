@@ -88,8 +88,14 @@ class Needs:
                 self.waits.setdefault(work.framework_id, HostWait(text, is_starting=False))
 
             if not any(planned_host.is_coming for planned_host in outcome.planned_hosts):
-                idle = (planned_host for planned_host in outcome.planned_hosts if idle_since_us.get(planned_host.info.hostname, now_us) < now_us)
-                unused += ((work.framework_id, planned_host.pool) for planned_host in idle if planned_host.kind == "open")
+                idle = (
+                    planned_host
+                    for planned_host in outcome.planned_hosts
+                    if idle_since_us.get(planned_host.info.hostname, now_us) < now_us
+                )
+                unused += (
+                    (work.framework_id, planned_host.pool) for planned_host in idle if planned_host.kind == "open"
+                )
         self._bar_jobs(unused, now_us)
 
     def lift_bars(self, pool: str) -> None:

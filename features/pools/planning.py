@@ -15,7 +15,16 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint, Operator
 from mesos_actor.actors.master_parts.inspection.demand import FreeQuota, Unmet
-from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, ResourceRequest, FreeCapacity, Window, fit
+from mesos_actor.actors.master_parts.scheduling import (
+    ALL_SLOTS,
+    FreeCapacity,
+    HostSpec,
+    Load,
+    Peers,
+    ResourceRequest,
+    Window,
+    fit,
+)
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.hosts import POOL_ATTRIBUTE, Pool
 from mesos_actor.protocol.messages.values import AgentInfo, Demand
@@ -171,7 +180,9 @@ class CapacityPlan:
             self._take_back(parts, work.owner, known, sources)
             parts = []
 
-        outcome = PlannedPlacement(list(dict.fromkeys(part.planned_host for part in parts)), self._planned_hosts[known:], lacking)
+        outcome = PlannedPlacement(
+            list(dict.fromkeys(part.planned_host for part in parts)), self._planned_hosts[known:], lacking
+        )
         if not parts:
             self._unplaced[key] = outcome
         return outcome
@@ -181,7 +192,9 @@ class CapacityPlan:
             part.planned_host.take_back()
             self._quota.charge(part.demand, owner, -part.tasks)
         for source in sources:
-            source.hosts_left += sum(planned_host.pool == source.pool.name for planned_host in self._planned_hosts[known:])
+            source.hosts_left += sum(
+                planned_host.pool == source.pool.name for planned_host in self._planned_hosts[known:]
+            )
         del self._planned_hosts[known:]
 
     def _place_tasks(self, demand: Demand, peers: Peers | None, sources: Sequence[PoolSupply]) -> list[_Part]:

@@ -89,7 +89,9 @@ class Ec2Table(ProviderTable, frozen=True):
             if not getattr(self, key).strip():
                 raise InvalidInput(f"ec2.{key}: is empty; name one")
         if len(file.setup.encode()) > self.MAX_SETUP_BYTES:
-            raise InvalidInput(f"setup: EC2 has space for {self.MAX_SETUP_BYTES >> 10} KiB; put the rest into the image")
+            raise InvalidInput(
+                f"setup: EC2 has space for {self.MAX_SETUP_BYTES >> 10} KiB; put the rest into the image"
+            )
 
 
 class PoolFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -67,7 +67,9 @@ def count_peers(view: View, work: Unmet) -> list[Peers | None]:
     """Return, for each of the work's demands, where the running tasks are that its relations count."""
     state = view.scheduling.state
     job = state.frameworks[work.framework_id].jobs[work.demands[0].role]
-    return [state.count_peers(job, ResourceRequest.of(demand)) if demand.constraints else None for demand in work.demands]
+    return [
+        state.count_peers(job, ResourceRequest.of(demand)) if demand.constraints else None for demand in work.demands
+    ]
 
 
 def find_host_services(cluster: ClusterState) -> list[Demand]:
@@ -102,7 +104,8 @@ def measure_new_host(pool: Pool, host_services: Sequence[Demand]) -> PlannedHost
 
 
 def is_kept_on_a_guess(view: View, agent: AgentEntry) -> bool:
-    """Whether capacity gathers there for a framework that may not want it. No host is rented in place of such capacity."""
+    """Whether capacity gathers there for a framework that may not want it. No host is rented in place of such
+    capacity."""
     state = view.scheduling.state
     return state.hosts.get(agent.agent_id) in state.gatherings.on
 
@@ -128,7 +131,9 @@ def measure_agent(view: View, agent: AgentEntry, pool: str) -> PlannedHost | Non
         if view.cluster.frameworks[outstanding.framework_id].demands:  # those tasks do not count as waiting
             scalars.subtract(outstanding.offer.resources.scalars())
 
-    planned_host = PlannedHost(agent.info, "open" if is_open else "busy", scalars, free.ranges("ports"), pool, agent.agent_id)
+    planned_host = PlannedHost(
+        agent.info, "open" if is_open else "busy", scalars, free.ranges("ports"), pool, agent.agent_id
+    )
     planned_host.taken_slots = work
     planned_host.unlisted_ports = agent.unlisted_ports_in_use()
     if agent.info.ends_us:

@@ -236,7 +236,8 @@ class Saver(ResultKeeper):
 
     @on_event("vacating")
     def vacate(self, ctx: Context, request: Vacate) -> None:
-        # A new request during an upload continues the drain. Otherwise a script that repeats `drain` would never end it.
+        # A new request during an upload continues the drain. Otherwise a script that repeats `drain` would never end
+        # it.
         if self._request is None and request.since_us not in (self._drain_since_us, self._request_since_us):
             self._drain_since_us = request.since_us
             # The masters may have refused or dropped an earlier drain's logs. An ephemeral host has no time to spare.
@@ -411,8 +412,8 @@ class Saver(ResultKeeper):
 
 
 def _may_overlap(message: SaveResults) -> bool:
-    """Whether other messages may be on their way with this one. A file's first piece decides whether the file has space,
-    and a listing says that all before it is saved, so those travel alone."""
+    """Whether other messages may be on their way with this one. A file's first piece decides whether the file has
+    space, and a listing says that all before it is saved, so those travel alone."""
     return all(isinstance(piece.answer, FileData) and piece.position > 0 for piece in message.pieces)
 
 

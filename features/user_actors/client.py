@@ -21,11 +21,11 @@ from mesos_actor.features.user_actors.frames import (
     REPLIES,
     Locate,
     Location,
-    SupervisorRequest,
     OrderResult,
     Outcome,
     Printed,
     Spawn,
+    SupervisorRequest,
 )
 from mesos_actor.features.user_actors.supervisor import ActorSupervisor, NamespaceSpec
 from mesos_actor.protocol import releases

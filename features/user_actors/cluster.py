@@ -312,7 +312,7 @@ class BaseCluster(abc.ABC):
         if outcome is not Outcome.OK:
             self.on_dead_letter(DeadLetter(name, name_of(handler), error_of(outcome, data)))
 
-    # -- requests -------------------------------------------------------------------------------------------------------
+    # -- requests ------------------------------------------------------------------------------------------------------
 
     def _spawn(
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions

@@ -221,7 +221,9 @@ class Directory:
             self._ended.pop(name, None)
             old = self.entries.pop(name, None)
             self._order += 1
-            new = Entry(name=name, life=request.token[:8], order=self._order, spec=spec, code=code, modules=request.modules)
+            new = Entry(
+                name=name, life=request.token[:8], order=self._order, spec=spec, code=code, modules=request.modules
+            )
             new.program = self.launched[spec.owner].program if spec.owner in self.launched else spec.owner
             new.requirements = requirements
             if old is not None:

@@ -88,8 +88,8 @@ def numbers_of(text: str) -> tuple[int, ...]:
 def choose(free: Iterable[Processor], count: int) -> tuple[int, ...] | None:
     """Choose `count` of the `free` processors, sorted; None if there are too few.
 
-    Prefers the node with the fewest free processors that still fits, leaving capacity for large requests. Otherwise uses as
-    few nodes as possible. Within a node, takes whole cores first, then cores that are already partly used.
+    Prefers the node with the fewest free processors that still fits, leaving capacity for large requests. Otherwise
+    uses as few nodes as possible. Within a node, takes whole cores first, then cores that are already partly used.
     """
     nodes: dict[int, list[Processor]] = {}
     for processor in free:

@@ -146,7 +146,9 @@ def _cpu(limits: Limits) -> list[Write]:
         return [*writes, Write("cpu", "cpu.max", f"max {PERIOD_US}")]
     _check("cpus_limit_milli", limit, 1, MAX_CPUS_MILLI)
     if limit < request:
-        raise InvalidInput(f"cpus_limit_milli: {limit} is below the resource request of {request}: raise it or ask for less")
+        raise InvalidInput(
+            f"cpus_limit_milli: {limit} is below the resource request of {request}: raise it or ask for less"
+        )
     quota = max(limit * PERIOD_US // 1_000, QUOTA_MIN_US)
     _check("cpus_burst_us", burst, 0, quota)
     writes.append(Write("cpu", "cpu.max", f"{quota} {PERIOD_US}"))
@@ -165,7 +167,9 @@ def _memory(limits: Limits) -> list[Write]:
     if limit != UNLIMITED:
         _check("mem_limit_bytes", limit, 1, MAX_BYTES)
         if limit < request:
-            raise InvalidInput(f"mem_limit_bytes: {limit} is below the resource request of {request}: raise it or ask for less")
+            raise InvalidInput(
+                f"mem_limit_bytes: {limit} is below the resource request of {request}: raise it or ask for less"
+            )
         limit = max(limit, MEM_MIN_BYTES)
     low = max(request, MEM_MIN_BYTES) if request else 0
     if high is not None:

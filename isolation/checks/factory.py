@@ -29,6 +29,10 @@ def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
 
         if request.purpose == LISTENERS:
             return ListenerProber(request, targets)
-        return CommandProber(request, targets, running) if request.check.kind == COMMAND else NetworkProber(request, targets)
+        return (
+            CommandProber(request, targets, running)
+            if request.check.kind == COMMAND
+            else NetworkProber(request, targets)
+        )
 
     return ChecksPort(make_prober)

@@ -124,7 +124,8 @@ class Pulls:
         return None if progress is None else progress.report()
 
     def answer_request(self, request: FindDigest, send: Callable[[ImageLookedUp], None]) -> None:
-        """Pull an image ahead of its task, for as long as the leader repeats the request. A repeat gets the progress."""
+        """Pull an image ahead of its task, for as long as the leader repeats the request. A repeat gets the
+        progress."""
         lookup_id = request.launch.container_id
 
         def on_end(error: IsolatorError | None) -> None:

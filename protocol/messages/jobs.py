@@ -81,7 +81,9 @@ KINDS = {
     "batch": KindProperties(
         runs_to_completion=True, declares_batch_demand=True, may_fix_ports=True, is_held_by_restores=True
     ),
-    "service": KindProperties(name_unique_in="team", has_service_instances=True, runs_until_stopped=True, may_fix_ports=True),
+    "service": KindProperties(
+        name_unique_in="team", has_service_instances=True, runs_until_stopped=True, may_fix_ports=True
+    ),
     "cron": KindProperties(name_unique_in="team", is_held_by_restores=True),
     "actors": KindProperties(
         name_unique_in="principal",

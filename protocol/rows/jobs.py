@@ -130,7 +130,8 @@ class JobRow(JobStanding):
     restarts: NotRequired[int]
     """Of a service whose instances have crashed in the last day: how often."""
     slow_stop: NotRequired[str]
-    """Of a service: tells of an instance that was killed at the end of its `kill_grace`, since the service last changed."""
+    """Of a service: tells of an instance that was killed at the end of its `kill_grace`, since the service last
+    changed."""
     scale: NotRequired[ScaleState]
     """Of a service with a table `scale`."""
     paused: NotRequired[str]

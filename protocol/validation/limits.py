@@ -78,7 +78,9 @@ def limits_error(limits: TaskLimits, resources: Resources) -> str | None:
             return f"'{name}' has a limit but no resource request; request some {name} too"
         if limit < request:
             unit = "thousandths" if name == "cpus" else "bytes"
-            return f"'{name}' limit of {limit} {unit} is below its resource request of {request}; raise it or request less"
+            return (
+                f"'{name}' limit of {limit} {unit} is below its resource request of {request}; raise it or request less"
+            )
     if limits.pinned_cpus * 1_000 > resources.millicpus():
         return f"'pinned_cpus' is {limits.pinned_cpus}, more than the cpus requested; request as many, or pin fewer"
     return None
@@ -93,8 +95,8 @@ def executor_task_error(limits: TaskLimits) -> str | None:
 
 
 class Total:
-    """Sums the resource requests and limits of an executor and its tasks, for their container. Adding or removing a task takes
-    constant time.
+    """Sums the resource requests and limits of an executor and its tasks, for their container. Adding or removing a
+    task takes constant time.
 
     If no member sets a limit, the sum does not set it. If one does, the others contribute their request (cpus, mem),
     and one unlimited member makes the sum unlimited. OWN_ONLY limits come from the executor's limits, `own`. Its

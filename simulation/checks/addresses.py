@@ -67,7 +67,8 @@ class NoAddressLeadsToAnotherJob(ClusterInvariant):
                     self.fail(f"{name} gets {address}, which a task on {client.name} knows as that of {former}")
 
     def _known_on(self, machine: SimAgent, new_owner: str) -> Iterator[str]:
-        """Peers hear of an instance's address before that instance starts. Such an address is not the former owner's."""
+        """Peers hear of an instance's address before that instance starts. Such an address is not the former
+        owner's."""
         for container in machine.survivors.containers.values():
             launch = container.launch
             if not container.ended and launch.framework_id in self._clients:

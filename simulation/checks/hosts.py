@@ -194,8 +194,8 @@ class RestoresEndNoWork(ClusterInvariant):
 
 
 class EveryHostIsLastOut(ClusterInvariant):
-    """A drain neither kills the instance of a service with `every_host`, nor lets its scheduler stop it, while the host has
-    a task of other work. Services that were updated are not judged."""
+    """A drain neither kills the instance of a service with `every_host`, nor lets its scheduler stop it, while the host
+    has a task of other work. Services that were updated are not judged."""
 
     name = "every-host-is-last-out"
 

@@ -198,8 +198,8 @@ class ScalingFollowsSamples(ClusterInvariant):
 
 
 class EditsReachTasks(ClusterInvariant):
-    """An instance that its service counts as up to date has the templates of the wanted version, also after an edit of them
-    was interrupted or taken back."""
+    """An instance that its service counts as up to date has the templates of the wanted version, also after an edit of
+    them was interrupted or taken back."""
 
     name = "edits-reach-tasks"
     looks_at = (EditTemplates, ReportProgress)

@@ -169,8 +169,8 @@ class GangsAreWhole(OffersInvariant):
 
 
 class WorkersFollowTheirDriver(OffersInvariant):
-    """A driver is offered capacity only together with the minimum of its workers. No job outlives its parent for long, and
-    no worker its driver's task."""
+    """A driver is offered capacity only together with the minimum of its workers. No job outlives its parent for long,
+    and no worker its driver's task."""
 
     name = "workers-follow-their-driver"
     MAX_LOOKS = 5

@@ -95,7 +95,9 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
                 self.fail_later(f"{task_id} is ready and is stopped, although the updated {other.task_id} is not ready")
         left = sum(self._may_serve(framework_id, other) for other in others)
         if is_emptied and left < state.spec.minimum:
-            self.fail_later(f"{task_id} is stopped with {left} ready instances left; the minimum is {state.spec.minimum}")
+            self.fail_later(
+                f"{task_id} is stopped with {left} ready instances left; the minimum is {state.spec.minimum}"
+            )
 
     def _may_serve(self, framework_id: FrameworkId, instance: Copy) -> bool:
         keys = [

@@ -80,7 +80,9 @@ class Nemesis:
         self._world = sim.world
         self._request = request
         self._evictions = [kind for kind in request.kinds if kind in faults.EVICTIONS]
-        self._rng = random.Random(f"{request.seed} {tuple(kind for kind in request.kinds if kind in faults.BREAKDOWNS)}")
+        self._rng = random.Random(
+            f"{request.seed} {tuple(kind for kind in request.kinds if kind in faults.BREAKDOWNS)}"
+        )
         # Its own generator, so that a run's breakdowns are the same with and without evictions until the first one.
         self._eviction_rng = random.Random(f"{request.seed} evictions")
         self._evictions_left = self._eviction_rng.randint(1, MAX_EVICTIONS) if self._evictions else 0

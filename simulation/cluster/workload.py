@@ -1,7 +1,8 @@
 """Workloads of a simulated cluster: timed steps as plain data, so that a failing run can be shrunk and saved.
 
 Work comes as job files, which users submit (`RunJob`) and send requests to (`OrderJob`). The other steps are operators'
-requests, failures that the plan of faults cannot describe, and programs that use the API for frameworks (sample_frameworks.py).
+requests, failures that the plan of faults cannot describe, and programs that use the API for frameworks
+(sample_frameworks.py).
 """
 
 from __future__ import annotations
@@ -511,7 +512,8 @@ class UseMesosApi(Step, frozen=True):
 
 
 class RunGuest(Step, frozen=True):
-    """A framework that declares no demand launches as many equal tasks as it is offered capacity for, until the faults end.
+    """A framework that declares no demand launches as many equal tasks as it is offered capacity for, until the faults
+    end.
 
     Args:
         at_us: When, in microseconds since the start.

@@ -1,7 +1,7 @@
 """Draws a queue scene: a few jobs contend for one or two hosts, and nothing else happens.
 
-Mistakes in who gets capacity need a rare order of ends, offers and preemptions, so it takes thousands of runs to meet them.
-A queue scene leaves out all that has no bearing on that order, and costs a small part of another seed.
+Mistakes in who gets capacity need a rare order of ends, offers and preemptions, so it takes thousands of runs to meet
+them. A queue scene leaves out all that has no bearing on that order, and costs a small part of another seed.
 """
 
 from __future__ import annotations

@@ -84,7 +84,8 @@ class Vacancies:
         )
 
     def beside_kept_capacity(self, job: JobTrace, since_s: float) -> Vacancies:
-        """The capacity that is left for this job, if other services' instances that were down since then still hold theirs."""
+        """The capacity that is left for this job, if other services' instances that were down since then still hold
+        theirs."""
         kept = []
         for instance, attempts in self.facts.attempts.items():
             if not instance.group and instance.job is not job and self.facts.is_wanted(instance.job, since_s):
@@ -260,8 +261,8 @@ class Vacancies:
 
 
 def right_to_capacity(facts: Facts, attempts: list[Process], time_s: float) -> Exemption | None:
-    """Whether the last of one index's attempts has left its capacity to the next, or has given that capacity up. None if the
-    capacity was taken away, or no next attempt is wanted."""
+    """Whether the last of one index's attempts has left its capacity to the next, or has given that capacity up. None
+    if the capacity was taken away, or no next attempt is wanted."""
     last = attempts[-1]
     job = facts.instance_of[last].job
     running = {instance.index for instance in facts.of_job[job] if instance.start_s <= time_s < instance.works_until_s}

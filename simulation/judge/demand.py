@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mesos_actor.simulation.judge.capacity import ResourceRequest
 from mesos_actor.simulation.judge.checkpoints import may_await_checkpoint, may_have_lost_checkpoint
 from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, REQUEUE_STATUS, Facts, Instance
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSection, seconds, split_condition
 from mesos_actor.simulation.judge.needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Process
-from mesos_actor.simulation.judge.capacity import ResourceRequest
 
 
 def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[ResourceRequest]:
@@ -129,7 +129,9 @@ def _has_lost_a_peer(rank: Process, peers: list[Process]) -> bool:
     return any(rank.start_s < peer.signalled_s < rank.works_until_s for peer in taken)
 
 
-def _sure_of_batch(facts: Facts, job: JobTrace, file: BatchFile, from_s: float, to_s: float) -> Iterator[ResourceRequest]:
+def _sure_of_batch(
+    facts: Facts, job: JobTrace, file: BatchFile, from_s: float, to_s: float
+) -> Iterator[ResourceRequest]:
     if file.hold or file.start_at - facts.record.epoch_s > from_s or job.requested_s("cancel-task") <= to_s:
         return
     if facts.may_be_held(job, from_s, to_s):
@@ -200,7 +202,9 @@ def _may_wait(facts: Facts, job: JobTrace, group: TaskSection, from_s: float, to
 # -- services ---------------------------------------------------------------------------------------------------------
 
 
-def _sure_of_service(facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float) -> Iterator[ResourceRequest]:
+def _sure_of_service(
+    facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float
+) -> Iterator[ResourceRequest]:
     # After a rollback, which version runs is the cluster's choice.
     shapes = [version.file for version in job.versions if isinstance(version.file, ServiceFile)]
     is_alike = all(is_placed_alike(version, file) for version in shapes)
@@ -258,7 +262,9 @@ def _possible_of_service(
     facts: Facts, job: JobTrace, file: ServiceFile, from_s: float, to_s: float
 ) -> Iterator[ResourceRequest]:
     staying = [process for process in facts.of_job[job] if _stays(facts, process, from_s, to_s)]
-    replaced_s = max((request.sent_s for request in (*job.versions[1:], *job.requests) if request.sent_s <= to_s), default=0)
+    replaced_s = max(
+        (request.sent_s for request in (*job.versions[1:], *job.requests) if request.sent_s <= to_s), default=0
+    )
     needs_replacement = any(
         process.start_s < replaced_s or facts.cordons(process.host, from_s, to_s) for process in staying
     )

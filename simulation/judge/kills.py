@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mesos_actor.simulation.judge.capacity import LEAVING_S, ResourceRequest, Vacancies
 from mesos_actor.simulation.judge.demand import possible_requests
 from mesos_actor.simulation.judge.facts import (
     CLOCK_TOLERANCE,
@@ -18,7 +19,6 @@ from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSecti
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.readiness import could_take_over, was_serving
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process, TroubleKind
-from mesos_actor.simulation.judge.capacity import LEAVING_S, ResourceRequest, Vacancies
 from mesos_actor.simulation.judge.sweeps import excuse_of_stop
 from mesos_actor.simulation.judge.waiting import may_be_planned_on
 
@@ -75,7 +75,11 @@ def _cause_in_requests(facts: Facts, job: JobTrace, process: Process) -> Exempti
         return Exemption.CANCELLED
     for request in job.requests:
         is_current = request.sent_s <= time_s and request.done_s >= facts.decided_after_s(process.start_s)
-        if is_current and request.verb in ("kill", "cancel-task", "requeue") and request.task_id in ("", process.task_id):
+        if (
+            is_current
+            and request.verb in ("kill", "cancel-task", "requeue")
+            and request.task_id in ("", process.task_id)
+        ):
             return Exemption.REQUEUED if request.verb == "requeue" else Exemption.OPERATOR
 
     if job.file.parent and _has_lost_parent(facts, job, process):
@@ -184,7 +188,8 @@ def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:
 
 
 def _yields_to_returned_instance(facts: Facts, process: Process) -> bool:
-    """Whether an instance was killed before its start could be known, while the instance that it was to replace works on."""
+    """Whether an instance was killed before its start could be known, while the instance that it was to replace works
+    on."""
     instance = facts.instance_of[process]
     time_s = min(process.ordered_s, process.signalled_s)
     if instance.group or time_s - process.start_s > IN_FLIGHT_S + facts.away_s(process.host, process.start_s, time_s):
@@ -422,11 +427,14 @@ def _right_of(vacancies: Vacancies, claimant: JobTrace, victim: Process, from_s:
 
 
 def _may_replace_an_instance(facts: Facts, job: JobTrace, time_s: float) -> bool:
-    """Whether it is a service with an instance that has ended, may be lost, must leave its host, or is to be updated."""
+    """Whether it is a service with an instance that has ended, may be lost, must leave its host, or is to be
+    updated."""
     if not isinstance(job.file, ServiceFile):
         return False
     if not facts.of_job[job]:
-        return not facts.is_calm(job.submitted_s, time_s)  # an instance that a host has spoilt leaves no line in the ledger
+        return not facts.is_calm(
+            job.submitted_s, time_s
+        )  # an instance that a host has spoilt leaves no line in the ledger
 
     requests = (*job.versions[1:], *(request for request in job.requests if request.verb in UPDATING))
     if any(request.sent_s <= time_s for request in requests) or job.file.names_services:
@@ -458,7 +466,9 @@ def _may_hold_less(vacancies: Vacancies, claimant: JobTrace, owner: JobTrace, fr
 
     by_user = claimant.file.role == owner.file.role
     passing = (
-        process for process in vacancies.processes if not (process.works_at(from_s) and process.works_at(vacancies.time_s))
+        process
+        for process in vacancies.processes
+        if not (process.works_at(from_s) and process.works_at(vacancies.time_s))
     )
     return vacancies.without(passing).share_of(claimant, by_user=by_user) < vacancies.share_of(owner, by_user=by_user)
 
@@ -504,7 +514,8 @@ def _excuse_by_change(facts: Facts, victim: Process, from_s: float) -> Exemption
 
 
 def _check_need(facts: Facts, job: JobTrace, victim: Process) -> Iterator[Breach]:
-    """A victim whose job gets the same capacity back at once, while nothing else has left the host, was not in the way."""
+    """A victim whose job gets the same capacity back at once, while nothing else has left the host, was not in the
+    way."""
     from_s = min(victim.ordered_s, victim.signalled_s)
     shape = facts.shape_of(victim)
     attempts = facts.attempts[facts.instance_of[victim]]
@@ -565,7 +576,10 @@ def _excuse_for_no_start(facts: Facts, request: ResourceRequest, time_s: float) 
     """A task that has its capacity, and waits there for the address of a service that is down, is not in the ledger."""
     for name in request.shape.awaited_services:
         instances = (instance for job, _ in facts.services if job.name == name for instance in facts.of_job[job])
-        if not any(instance.start_s <= time_s + ADDRESS_PATIENCE_S and instance.works_until_s > time_s for instance in instances):
+        if not any(
+            instance.start_s <= time_s + ADDRESS_PATIENCE_S and instance.works_until_s > time_s
+            for instance in instances
+        ):
             return Exemption.AWAITS_ADDRESS
     return Exemption.LAUNCH_IS_REFUSED if _is_first_refusal(facts, request, time_s) else None
 
@@ -592,4 +606,6 @@ def _has_requests(facts: Facts, from_s: float, to_s: float) -> bool:
     of_jobs = (request for job in record.jobs for request in (*job.versions[1:], *job.requests))
     requests = (*record.cordons, *record.quotas, *record.time_limits, *of_jobs)
     is_leaving = any(from_s <= host.ends_s <= to_s + LEAVING_S for host in record.hosts)
-    return is_leaving or any(request.sent_s <= to_s and request.done_s >= from_s + 2 * IN_FLIGHT_S for request in requests)
+    return is_leaving or any(
+        request.sent_s <= to_s and request.done_s >= from_s + 2 * IN_FLIGHT_S for request in requests
+    )

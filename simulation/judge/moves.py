@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mesos_actor.simulation.judge.capacity import ResourceRequest, Vacancies
 from mesos_actor.simulation.judge.facts import PATIENCE_S, Facts
 from mesos_actor.simulation.judge.files import ServiceFile
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.readiness import is_ready_throughout
 from mesos_actor.simulation.judge.record import MoveRequest, Process, Record
-from mesos_actor.simulation.judge.capacity import ResourceRequest, Vacancies
 
 
 def check_moves(facts: Facts) -> Iterator[Breach]:

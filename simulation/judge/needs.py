@@ -31,7 +31,9 @@ def _may_lack_secret_or_volume(facts: Facts, job: JobTrace, shape: TaskNeeds, ti
 
 
 def _has_secret(facts: Facts, job: JobTrace, name: str) -> bool:
-    requests = [request for request in facts.record.secrets if request.name == name and is_within(job.file.role, request.role)]
+    requests = [
+        request for request in facts.record.secrets if request.name == name and is_within(job.file.role, request.role)
+    ]
     is_set = any(request.done_s <= job.submitted_s for request in requests)
     return is_set and not any(request.is_removal for request in requests)
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from mesos_actor.protocol.messages.hosts import Pool
+from mesos_actor.simulation.judge.capacity import LEAVING_S
 from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, PATIENCE_S, Facts
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Rental, in_force
-from mesos_actor.simulation.judge.capacity import LEAVING_S
 
 YOUNG_S = 60
 """A host that is lost this soon after its launch has failed."""

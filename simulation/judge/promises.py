@@ -69,7 +69,10 @@ class Exemption(enum.Enum):
         "work/queue.md",
         "Later jobs may pass the planned job only if they end before that time, or fit beside the planned job.",
     )
-    DECLINED_CAPACITY = "work/queue.md", "A framework that has declined the gathered capacity waits longer for the next try"
+    DECLINED_CAPACITY = (
+        "work/queue.md",
+        "A framework that has declined the gathered capacity waits longer for the next try",
+    )
     CAPACITY_IS_KEPT = "work/services.md", "An instance that has run **keeps its resources**"
     GOES_BEFORE_REPLACEMENTS = "work/services.md", "Only a role below its guarantee, or a higher priority, goes earlier"
     HAS_MORE = "work/elastic.md", "If fair share does not put you first, that happens when your job is overdue"
@@ -89,7 +92,10 @@ class Exemption(enum.Enum):
     USER_LIMIT = "operate/quotas.md", "Her further jobs wait, even while the cluster is idle."
     MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"
     FAILING_HOST = "operate/monitoring.md", "keeps that job away from the host"
-    AWAITS_LOST_INSTANCE = "work/services.md", "With `at_most_one = true`, the instance is replaced only when the host is back"
+    AWAITS_LOST_INSTANCE = (
+        "work/services.md",
+        "With `at_most_one = true`, the instance is replaced only when the host is back",
+    )
     KEEPS_FAILING = "work/services.md", "An instance that has kept failing for ten minutes gives its resources up"
     NEEDS_LASTING_HOST = "work/services.md", "Such a service uses no [ephemeral host]"
     SUSPECTS_NETWORK = (

@@ -46,7 +46,9 @@ def _check_backoff(facts: Facts, instance: Instance, attempts: list[Process]) ->
     failures = 0
     for earlier, later in pairwise(attempts):
         is_quick = earlier.ended_by is EndedBy.ITSELF and earlier.end_s - earlier.start_s < QUICK_S
-        is_requested = any(request.done_s >= earlier.start_s - PATIENCE_S for request in (*job.versions[1:], *job.requests))
+        is_requested = any(
+            request.done_s >= earlier.start_s - PATIENCE_S for request in (*job.versions[1:], *job.requests)
+        )
         is_undisturbed = not is_requested and facts.is_calm(earlier.start_s, later.start_s)
         failures = failures + 1 if is_quick and is_undisturbed else 0
         if failures >= FAILURES_IN_A_ROW and later.start_s - earlier.end_s < least_s:

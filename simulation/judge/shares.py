@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator
 from itertools import permutations
 from typing import NamedTuple
 
+from mesos_actor.simulation.judge.capacity import Vacancies, is_open
 from mesos_actor.simulation.judge.demand import sure_requests
 from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import Amounts, Guest, Host, JobTrace, Process
-from mesos_actor.simulation.judge.capacity import Vacancies, is_open
 
 MAX_TURNOVERS = 6
 """How many times the cluster's size a richer user may start, on hosts that would suit a poorer user who waits."""
@@ -96,7 +96,8 @@ class _ShareLedger:
         return all(isinstance(work, JobTrace) and self._facts.has_stopped_waiting(work, time_s) for work in works)
 
     def _find_owed_hosts(self, poor: _User, rich: _User, from_s: float, to_s: float) -> set[str]:
-        """The hosts where the ends of the rich user's tasks would free up capacity for a task that the poor user is owed."""
+        """The hosts where the ends of the rich user's tasks would free up capacity for a task that the poor user is
+        owed."""
         if not self._facts.is_calm(from_s, to_s):
             return set()
 

@@ -63,7 +63,12 @@ def _idle_host_for(facts: Facts, process: Process) -> Host | None:
     """Return a host that was empty and as good for a batch's task, if the task asks for nothing but resources."""
     shape = facts.shape_of(process)
     record = facts.record
-    if not isinstance(shape, TaskSection) or record.has_other_frameworks or record.reserved_hosts or record.held_capacities:
+    if (
+        not isinstance(shape, TaskSection)
+        or record.has_other_frameworks
+        or record.reserved_hosts
+        or record.held_capacities
+    ):
         return None
     is_bound = shape.constraints or shape.mounts or shape.container or shape.ports or shape.gang or shape.limits
     if is_bound or not shape.is_foreseeable or shape.placement != "pack" or len(record.jobs) > 1:

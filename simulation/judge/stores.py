@@ -83,7 +83,11 @@ def _may_count(facts: Facts, instance: Process, stopped: Process, time_s: float)
     if facts.calm.on(stopped.host).holds(time_s - SILENCE_S, time_s):
         if instance.ended_by is EndedBy.POWER_CUT and instance.end_s < time_s - SILENCE_S:
             return False
-        if instance.ended_by in VOLUNTARY and instance.ordered_s <= time_s and not facts.has_outlived_request(instance, time_s):
+        if (
+            instance.ended_by in VOLUNTARY
+            and instance.ordered_s <= time_s
+            and not facts.has_outlived_request(instance, time_s)
+        ):
             return False
         if facts.calm.on(instance.host).holds(time_s - IN_FLIGHT_S, time_s):
             from_s = time_s - IN_FLIGHT_S

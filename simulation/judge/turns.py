@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mesos_actor.simulation.judge.capacity import JOINING_S, ResourceRequest, Vacancies, closure_of
 from mesos_actor.simulation.judge.demand import possible_requests, sure_requests
 from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
 from mesos_actor.simulation.judge.files import BatchFile, TaskSection, seconds
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Host, JobTrace, Process
-from mesos_actor.simulation.judge.capacity import JOINING_S, ResourceRequest, Vacancies, closure_of
 
 MAX_CHECKED = 20
 """Starts of one job that are checked. Each check reads the whole ledger."""

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise
 
+from mesos_actor.simulation.judge.capacity import ResourceRequest, Vacancies
 from mesos_actor.simulation.judge.demand import is_placed_alike
 from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, Facts
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, seconds
@@ -13,7 +14,6 @@ from mesos_actor.simulation.judge.needs import host_of_mounts, may_lack_needs
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.readiness import is_ready_throughout
 from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Version
-from mesos_actor.simulation.judge.capacity import ResourceRequest, Vacancies
 
 SETTLED_S = 180
 """An update is judged only if the one before it has had this long."""
@@ -66,7 +66,9 @@ def _check_beginning(facts: Facts, job: JobTrace, version: Version) -> Iterator[
             return
 
     if Vacancies.during(facts, from_s, to_s).beside_kept_capacity(job, from_s).fits(request):
-        yield Breach(Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was capacity for one", is_slow=bool(starts_s))
+        yield Breach(
+            Promise.UPDATES_ARRIVE, to_s, f"{text}, although there was capacity for one", is_slow=bool(starts_s)
+        )
 
 
 def _check_progress(facts: Facts, job: JobTrace, previous: Version, version: Version) -> Iterator[Breach]:
@@ -98,7 +100,9 @@ def _check_progress(facts: Facts, job: JobTrace, previous: Version, version: Ver
         return  # it counts as down, and `check_waiting` judges its replacement
 
     vacancies = Vacancies.during(facts, from_s, to_s).beside_kept_capacity(job, from_s)
-    has_capacity = file.stops_first or (not facts.record.has_other_frameworks and vacancies.fits(ResourceRequest(job, file)))
+    has_capacity = file.stops_first or (
+        not facts.record.has_other_frameworks and vacancies.fits(ResourceRequest(job, file))
+    )
     if has_capacity and len(new) < len(present):
         text = f"the update of {job.name} stands still after {len(new)} of {file.instances} instances"
         yield Breach(Promise.UPDATES_ARRIVE, to_s, text)

@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from mesos_actor.simulation.judge.capacity import JOINING_S, TAKEN_AWAY, ResourceRequest, Vacancies, right_to_capacity
 from mesos_actor.simulation.judge.demand import possible_requests, sure_requests
 from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, STEP_S, Facts, is_within
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSection, seconds
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
-from mesos_actor.simulation.judge.capacity import JOINING_S, TAKEN_AWAY, ResourceRequest, Vacancies, right_to_capacity
 
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
 """The kinds of problem by which `status` tells of a lost host."""
@@ -70,7 +70,11 @@ def _debts(facts: Facts, from_s: float, to_s: float) -> Iterator[tuple[ResourceR
         return
 
     vacancies = Vacancies.during(facts, from_s, to_s)
-    owed = [request for request in requests if _debt_of_instance(vacancies, request) or _debt_of_start(vacancies, request, [])]
+    owed = [
+        request
+        for request in requests
+        if _debt_of_instance(vacancies, request) or _debt_of_start(vacancies, request, [])
+    ]
     plans = list(_possible_plans(vacancies, from_s)) if owed else []  # they are costly, and can only excuse
     for request in owed:
         others = [plan for plan in plans if (plan.job, plan.group) != (request.job, request.shape.name)]
@@ -113,7 +117,8 @@ def _possible_plans(vacancies: Vacancies, from_s: float) -> Iterator[_Plan]:
                 plans.append(_Plan(job, request.shape.name, set(later.hosts_for(anywhere) if is_on_hosts else hosts)))
     yield from plans
 
-    # A job that fits only into capacity that is kept for another job waits too, and so may have a planned start elsewhere.
+    # A job that fits only into capacity that is kept for another job waits too, and so may have a planned start
+    # elsewhere.
     for request in fitting:
         if _excuse_by_plans(vacancies, request, plans):
             yield _Plan(request.job, request.shape.name, set(later.hosts_for(request)))
@@ -140,7 +145,11 @@ def excuse_of(vacancies: Vacancies, request: ResourceRequest) -> Exemption | Non
         return None
     facts = vacancies.facts
     instances = facts.of_job[request.job]
-    ended = [instance for instance in instances if instance.end_s <= vacancies.time_s or facts.is_written_off(instance, vacancies.time_s)]
+    ended = [
+        instance
+        for instance in instances
+        if instance.end_s <= vacancies.time_s or facts.is_written_off(instance, vacancies.time_s)
+    ]
     if file.at_most_one and any(facts.is_absent(host, vacancies.time_s) for host in facts.hosts):
         return Exemption.AWAITS_LOST_INSTANCE
     lost = {(process.index, process.host) for process in ended if facts.may_be_given_up(process, process.end_s + 1)}
@@ -183,7 +192,11 @@ def _debt_of_instance(vacancies: Vacancies, request: ResourceRequest) -> Debt | 
         for process in facts.of_job[request.job]
         if process.start_s <= vacancies.time_s and request.host in ("", process.host)
     ]
-    last = max((instance for instance in instances if instance.end_s <= vacancies.time_s), key=lambda process: process.end_s, default=None)
+    last = max(
+        (instance for instance in instances if instance.end_s <= vacancies.time_s),
+        key=lambda process: process.end_s,
+        default=None,
+    )
     if last is None:
         return None
 
@@ -214,7 +227,11 @@ def _debt_of_start(vacancies: Vacancies, request: ResourceRequest, plans: list[_
     promise = Promise.SERVICES_STAY_UP if has_run else Promise.WORK_STARTS
     patience_s = PATIENCE_S + _backoff_s(facts, request, vacancies.time_s)
     if vacancies.fits(request):
-        return None if _excuse_by_plans(vacancies, request, plans) else Debt(promise, "there is capacity for it", patience_s)
+        return (
+            None
+            if _excuse_by_plans(vacancies, request, plans)
+            else Debt(promise, "there is capacity for it", patience_s)
+        )
     if _fits_on_new_hosts(vacancies, request):
         return Debt(promise, "a pool could start a host for it", patience_s + PATIENCE_S)
     if _may_preempt(vacancies, request, plans):
@@ -276,7 +293,9 @@ def _debt_beside_elastic_work(vacancies: Vacancies, request: ResourceRequest, de
         return None
 
     patience_s = debt.patience_s + facts.record.preemption_min_age_s + facts.record.preemption_max_grace_s
-    if not vacancies.without(instance for instance in spare if _goes_first(vacancies, request.job, instance)).fits(request):
+    if not vacancies.without(instance for instance in spare if _goes_first(vacancies, request.job, instance)).fits(
+        request
+    ):
         patience_s += facts.record.overdue_after_s  # by Exemption.HAS_MORE
     return Debt(debt.promise, "services hold its capacity with instances above their minimum", patience_s)
 
@@ -312,7 +331,10 @@ def _beyond_oldest(instances: list[Process], count: int) -> Iterator[Process]:
     """Yield the instances that are not among the `count` oldest, in whichever order the leader has heard of starts that
     were close. On one host that order makes no difference, since each instance frees the same capacity there."""
     for position, instance in enumerate(instances):
-        older = (other.host == instance.host or other.start_s + TOGETHER_S < instance.start_s for other in instances[:position])
+        older = (
+            other.host == instance.host or other.start_s + TOGETHER_S < instance.start_s
+            for other in instances[:position]
+        )
         if sum(older) >= count:
             yield instance
 
@@ -328,7 +350,11 @@ def _fits_on_new_hosts(vacancies: Vacancies, request: ResourceRequest) -> bool:
 
     for pool_request in in_force(record.pools, vacancies.time_s, vacancies.time_s):
         pool = pool_request.pool
-        if pool is None or pool_request.done_s > vacancies.time_s or facts.is_pool_shrinking(pool_request.name, vacancies.time_s):
+        if (
+            pool is None
+            or pool_request.done_s > vacancies.time_s
+            or facts.is_pool_shrinking(pool_request.name, vacancies.time_s)
+        ):
             continue
         rentals = [rental for rental in record.rentals if rental.pool == pool.name]
         if any(rental.is_lost or _is_starting(facts, rental, vacancies.time_s) for rental in rentals):

@@ -13,7 +13,17 @@ from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.cluster.cloud import Instance
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.masters import SimRestore
-from mesos_actor.simulation.judge.record import NEVER, Host, Request, Record, Rental, Restore, Sickness, Stop, VolumeCopy
+from mesos_actor.simulation.judge.record import (
+    NEVER,
+    Host,
+    Record,
+    Rental,
+    Request,
+    Restore,
+    Sickness,
+    Stop,
+    VolumeCopy,
+)
 from mesos_actor.simulation.recorder.ledger import Ledger, ports_of, seconds_of
 from mesos_actor.simulation.recorder.requests import Requests
 from mesos_actor.simulation.recorder.troubles import Troubles

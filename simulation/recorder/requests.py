@@ -52,11 +52,11 @@ from mesos_actor.simulation.judge.record import (
     JobRequest,
     JobTrace,
     MoveRequest,
-    Request,
     PoolRequest,
     Problem,
     QuotaRequest,
     Record,
+    Request,
     SecretRequest,
     StatusAnswer,
     TimeLimitRequest,
@@ -257,7 +257,9 @@ class Requests:
             submission, kept = read_state(log.state)
             if submission.kind == "cron":
                 user = self._sim.world.hosts[host].principal
-                operation.when_done.append(lambda result: self._add_cron_job(result.data.decode(), user, submission.spec))
+                operation.when_done.append(
+                    lambda result: self._add_cron_job(result.data.decode(), user, submission.spec)
+                )
                 return  # each of its runs is submitted as a batch
             if submission.scheduler or submission.kind not in ("batch", "service"):
                 raise InvalidInput("it has no job file")
@@ -325,7 +327,9 @@ class Requests:
             spec = mine.framework.spec if isinstance(mine.framework, Batch) else mine.framework.state.spec
             self._attached[mine] = self._add_job(host, msgspec.to_builtins(spec), is_attached=True)
 
-    def _note_job_request(self, host: str, message: Instruct | Teardown | KillByOperator, operation: _Operation) -> None:
+    def _note_job_request(
+        self, host: str, message: Instruct | Teardown | KillByOperator, operation: _Operation
+    ) -> None:
         self.look()
         for cron in self._record.cron_jobs:
             if cron.job_id == message.framework_id and not isinstance(message, KillByOperator):
@@ -451,7 +455,10 @@ class Requests:
             record.quotas.append(QuotaRequest(sent_s=now_s, quota=quota))
             operation.requests.append(record.quotas[-1])
 
-        limits = [*(TimeLimit(request.limit.scope, request.limit.name) for request in record.time_limits), *teams.time_limits]
+        limits = [
+            *(TimeLimit(request.limit.scope, request.limit.name) for request in record.time_limits),
+            *teams.time_limits,
+        ]
         for limit in {(limit.scope, limit.name): limit for limit in limits}.values():
             record.time_limits.append(TimeLimitRequest(sent_s=now_s, limit=limit))
             operation.requests.append(record.time_limits[-1])

@@ -93,7 +93,11 @@ class Replay:
     """
 
     def __init__(
-        self, workload: Workload, settings: Mapping[str, int] | None = None, requests: Sequence[ChangeRequest] = (), seed: int = 0
+        self,
+        workload: Workload,
+        settings: Mapping[str, int] | None = None,
+        requests: Sequence[ChangeRequest] = (),
+        seed: int = 0,
     ) -> None:
         self._workload = workload
         self._outcomes = [JobOutcome(job) for job in workload.jobs]

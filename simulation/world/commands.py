@@ -149,7 +149,9 @@ def _run_program(launch: LaunchContainer, words: list[str]) -> Run:
         return Run(duration_us=None, copies_input=True)
     if program == "no-such-program":
         return Run(fails="spawn", text="no such program: 'no-such-program'")
-    is_service_instance = LAUNCH in launch.command.env and ":" not in launch.env.get(TASK_ID, "")  # a helper's id has a colon
+    is_service_instance = LAUNCH in launch.command.env and ":" not in launch.env.get(
+        TASK_ID, ""
+    )  # a helper's id has a colon
     return Run(duration_us=None) if is_service_instance and program != "true" else Run()
 
 

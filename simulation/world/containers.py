@@ -701,7 +701,9 @@ class FakeSandbox(BasePort):
 
         free = self._space().free_inodes if request.counts_inodes else self._space().free_bytes
         missing = wanted_space(request, free) - free
-        decision = decide_what_goes(request, missing, has_caches=False, ended=self._ended(request.keep), size_of=size_of)
+        decision = decide_what_goes(
+            request, missing, has_caches=False, ended=self._ended(request.keep), size_of=size_of
+        )
         if decision.action is Action.KILL_TASK:
             return RoomMade(tuple(discarded), to_kill=decision.containers[0])
 

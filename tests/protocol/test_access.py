@@ -103,7 +103,11 @@ def test_who_may_do_what_to_a_framework(principal: str, roles: str, expected: st
 
 
 def test_a_request_that_is_not_listed_needs_all_rights() -> None:
-    assert [ACCESS.request_error(name, "NewRequest") is None for name in ("bob", "olga", "cluster")] == [False, True, True]
+    assert [ACCESS.request_error(name, "NewRequest") is None for name in ("bob", "olga", "cluster")] == [
+        False,
+        True,
+        True,
+    ]
 
 
 @pytest.mark.parametrize(

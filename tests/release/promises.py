@@ -40,8 +40,8 @@ from mesos_actor.features.jobs.hosting.condensed import CondensedLog
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.report.sums import TaskSums
 from mesos_actor.features.jobs.service import autoscaler, probe_task
-from mesos_actor.features.jobs.service.instances import Copy, Desired, Former, Trial
 from mesos_actor.features.jobs.service.desired import Revision
+from mesos_actor.features.jobs.service.instances import Copy, Desired, Former, Trial
 from mesos_actor.features.jobs.service.scheduler import _SlowStop
 from mesos_actor.features.jobs.specs.cron import CronTiming
 from mesos_actor.features.jobs.specs.jobs import BatchSpec

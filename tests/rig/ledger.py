@@ -187,7 +187,8 @@ def _attempt_of(process: Process) -> int:
 
 
 def add_pulls(record: Record, rows: Iterable[HistoryRow], host_names: Mapping[str, str]) -> None:
-    """Add the times in which tasks had their capacity and waited for their image, since no witness runs before the pull."""
+    """Add the times in which tasks had their capacity and waited for their image, since no witness runs before the
+    pull."""
     files = {job_id: job.file for job in record.jobs for job_id in job.ids}
     for row in rows:
         file = files.get(row.framework_id)

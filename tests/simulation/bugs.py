@@ -28,6 +28,7 @@ from mesos_actor.actors.agent_parts.workload import EndedTasks, HostedFramework,
 from mesos_actor.actors.composition import recovers
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
+from mesos_actor.actors.master_parts.chunks import ChunkedWork
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.membership import agents as master_agents
@@ -36,7 +37,6 @@ from mesos_actor.actors.master_parts.membership import history as recall
 from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
 from mesos_actor.actors.master_parts.membership.agents import Agents
 from mesos_actor.actors.master_parts.offers import ALLOCATION_LATE_US, Offers
-from mesos_actor.actors.master_parts.chunks import ChunkedWork
 from mesos_actor.actors.master_parts.scheduling import Allocation, MatchingHosts, SchedulerCore
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState

@@ -81,7 +81,10 @@ class Rival(Actor):
         leader = next(master for master in self._sim.masters if master.leads)
         cluster, master = leader.actor.cluster, leader.address
         for roles in (*[(self._role,)] * 3, (Role(ctx.rng.choice(self._names("roles"))),), (Role("*"),)):
-            yield master, Subscribe(FrameworkInfo(MARK, roles=roles, failover_timeout_ms=600_000), self._own, (), REQUEST)
+            yield (
+                master,
+                Subscribe(FrameworkInfo(MARK, roles=roles, failover_timeout_ms=600_000), self._own, (), REQUEST),
+            )
         yield master, ChangeAccess(REQUEST, (ALL_RIGHTS,))
         yield master, ChangeAccess(REQUEST, enforced=False)
         yield master, OnBehalf(REQUEST, Principal("cluster"), "", SetRoleWeight(REQUEST, self._role, MARK_NUMBER))

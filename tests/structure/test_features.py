@@ -26,7 +26,9 @@ def test_the_kernel_compares_no_name_of_a_kind() -> None:
 
 def test_the_registry_treats_each_kind_as_earlier_releases_do() -> None:
     """Otherwise the replicas of two releases would apply one log differently."""
-    rules = {name: (kind.name_unique_in, kind.runs_to_completion, kind.has_service_instances) for name, kind in KINDS.items()}
+    rules = {
+        name: (kind.name_unique_in, kind.runs_to_completion, kind.has_service_instances) for name, kind in KINDS.items()
+    }
 
     assert {name: rules[name] for name in get_args(JobKind)} == {
         "batch": (None, True, False),

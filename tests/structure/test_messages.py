@@ -88,11 +88,16 @@ def test_a_new_leader_takes_in_every_kind_of_record() -> None:
 
 
 def test_every_request_is_authorized_as_one() -> None:
-    """Named operators, the gateway and the audit log all depend on a request's sender and on its place in `ChangeRequest`."""
+    """Named operators, the gateway and the audit log all depend on a request's sender and on its place in
+    `ChangeRequest`."""
     handlers = [
         method for part in (*PARTS, *MASTER_EXTENSIONS) for _, method in marked(part) if hasattr(method, "__handles__")
     ]
-    requests = {kind for one in handlers if one.__sender__ in (Sender.OPERATOR, Sender.OWNER) for kind in one.__handles__}
+    requests = {
+        kind for one in handlers if one.__sender__ in (Sender.OPERATOR, Sender.OWNER) for kind in one.__handles__
+    }
 
-    assert requests == set(get_args(ChangeRequest)), "list a request in ChangeRequest; declare Sender.OPERATOR or OWNER (docs/internals/recipes.md)"
+    assert requests == set(get_args(ChangeRequest)), (
+        "list a request in ChangeRequest; declare Sender.OPERATOR or OWNER (docs/internals/recipes.md)"
+    )
     assert set(REQUEST_RIGHTS) <= {kind.__name__ for kind in requests}

@@ -12,7 +12,7 @@ from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL
 from mesos_actor.protocol.senders import UserBacklog
 from mesos_actor.transport.codec import Envelope
-from mesos_actor.transport.intake import LONG_PARCEL_BYTES, CHUNK, SCHEDULERS_CHUNKS, Intake, Parcel
+from mesos_actor.transport.intake import CHUNK, LONG_PARCEL_BYTES, SCHEDULERS_CHUNKS, Intake, Parcel
 from mesos_actor.transport.security import CLUSTER
 
 BOB = Principal("bob")

@@ -155,7 +155,9 @@ def test_on_a_teams_network_a_worker_has_the_agents_address_and_port(monkeypatch
     asyncio.run(main())
 
 
-def test_a_shared_listener_answers_more_clients_than_it_admits_unauthenticated_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_shared_listener_answers_more_clients_than_it_admits_unauthenticated_clients(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def main() -> None:
         public, secret = (key.decode() for key in zmq.curve_keypair())
         requests: asyncio.Queue[tuple[bytes, bytes]] = asyncio.Queue()

@@ -32,7 +32,7 @@ from mesos_actor.transport.codec import (
     Batch,
     encode_header,
 )
-from mesos_actor.transport.intake import MESSAGE_COST_BYTES, CHUNK
+from mesos_actor.transport.intake import CHUNK, MESSAGE_COST_BYTES
 from mesos_actor.transport.security import CLUSTER, Keys
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq_receiving import Receiver

@@ -3,9 +3,9 @@
     05 01 00                              ▶   ◀  05 00
     05 COMMAND 00 03 LENGTH NAME PORT     ▶   ◀  05 00 00 01 00 00 00 00 00 00, or the connection is closed
 
-NAME is `PASS.HOST`. The pass keeps unauthenticated clients out. Who may do what is decided at the far end, by the same CURVE
-handshake as on a direct connection, so a relay can neither read nor change what it passes on. One master forwards a
-request to another without the greeting. Pure, and imports little, for the sharing process.
+NAME is `PASS.HOST`. The pass keeps unauthenticated clients out. Who may do what is decided at the far end, by the same
+CURVE handshake as on a direct connection, so a relay can neither read nor change what it passes on. One master forwards
+a request to another without the greeting. Pure, and imports little, for the sharing process.
 """
 
 from __future__ import annotations

@@ -125,8 +125,8 @@ class Authorizer(TermPart):
         return None
 
     def owner(self, ctx: Context, sender: Address, message: Message) -> Address | None:
-        """The guard of `Sender.OWNER`: audit the request, and leave the decision to its handler. Reads are no change requests,
-        and neither is a framework's own end."""
+        """The guard of `Sender.OWNER`: audit the request, and leave the decision to its handler. Reads are no change
+        requests, and neither is a framework's own end."""
         framework = self.cluster.framework_at.get(sender) if isinstance(message, Teardown) else None
         if framework is not None and isinstance(message, Teardown) and framework.framework_id == message.framework_id:
             if may_act_for(framework.info.principal, ctx.principal):

@@ -92,7 +92,11 @@ class PrincipalLimits:
                     continue
                 team = self._cluster.access.team_of(principal)
                 offers_left = offers_left_by_team[team] if team in offers_left_by_team else self.offers_left(principal)
-                allowed = gangs.setdefault(allocation.framework_id, offers_left > 0) if framework.wants_gang else offers_left > 0
+                allowed = (
+                    gangs.setdefault(allocation.framework_id, offers_left > 0)
+                    if framework.wants_gang
+                    else offers_left > 0
+                )
                 offers_left_by_team[team] = offers_left - allowed
             (kept if allowed else withheld).append(allocation)
         return kept, withheld

@@ -2,11 +2,12 @@
 
 A service is named by `NAME` (a built-in service), by `TASK.FRAMEWORK` (the tasks of that name in any other framework,
 as in Mesos-DNS), or by a framework id. A name may be followed by `.ROLE`. `N.NAME` is one instance of a
-service, and `all.NAME` every instance; both list instances that are not ready yet. The first row has the kind `service`, the
-others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list starts again with a
-`service` row.
+service, and `all.NAME` every instance; both list instances that are not ready yet. The first row has the kind
+`service`, the others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list
+starts again with a `service` row.
 
-For a service with volumes, those two names answer from the instances' stable identities, whether the instances run or not.
+For a service with volumes, those two names answer from the instances' stable identities, whether the instances run or
+not.
 
 A leader that has lost nearly all agents at once is more likely cut off than they are dead, so it still lists their
 tasks, until their replacements are ready. That does not hold for agents that were expected to leave.
@@ -80,7 +81,10 @@ def candidates(
     # While an instance is replaced, its name stays with the task that is ready.
     of_instances = (framework for framework, name in sources if (name or lost) and _is_service(framework))
     ready = {
-        instance_index_of(task.task_id) for framework in of_instances for task in framework.tasks.values() if is_ready(cluster, task)
+        instance_index_of(task.task_id)
+        for framework in of_instances
+        for task in framework.tasks.values()
+        if is_ready(cluster, task)
     }
     for task, name in sorted(tasks, key=lambda pair: pair[0].number):
         if task.agent_id in lost:
@@ -92,7 +96,9 @@ def candidates(
         elif _is_service(cluster.frameworks[task.framework_id]):
             instance = instance_index_of(task.task_id)
             is_wanted = name == ALL or instance not in ready
-            listed = bool(instance) and name in (ALL, instance) and (listed or (is_wanted and _is_starting(cluster, task)))
+            listed = (
+                bool(instance) and name in (ALL, instance) and (listed or (is_wanted and _is_starting(cluster, task)))
+            )
         else:
             listed = listed and dns_name(_name_of(task)) == name
         yield f"{term}.{task.number}", partial(_endpoint_row, cluster, task) if listed else None, 1

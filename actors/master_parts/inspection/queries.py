@@ -31,8 +31,8 @@ from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.state.event_journal import EventJournal
 from mesos_actor.actors.master_parts.state.losses import at_stake
-from mesos_actor.actors.master_parts.state.reinstalled_hosts import find_unlisted
 from mesos_actor.actors.master_parts.state.offer_table import OfferTable
+from mesos_actor.actors.master_parts.state.reinstalled_hosts import find_unlisted
 from mesos_actor.actors.task_summary import TaskSummary
 from mesos_actor.actors.wall_clock import WallClock
 from mesos_actor.protocol.errors import InvalidInput

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, on_event, timer
 from mesos_actor.actors.conditions import bounded, obstacles
+from mesos_actor.actors.master_parts.chunks import ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.kills import kill_message
 from mesos_actor.actors.master_parts.membership import removals
 from mesos_actor.actors.master_parts.membership.history import History
 from mesos_actor.actors.master_parts.membership.slow_starts import apply_slow_starts
 from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.chunks import ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.reconciliation import (
     announcer_of_loss,
     explicit,

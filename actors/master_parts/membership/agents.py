@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers
 from mesos_actor.actors.master_parts.access.authorizer import Authorizer
+from mesos_actor.actors.master_parts.chunks import ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.kills import kill_message
 from mesos_actor.actors.master_parts.membership import removals
 from mesos_actor.actors.master_parts.membership.agent_failures import MACHINE_DOWN, AgentFailures
 from mesos_actor.actors.master_parts.membership.history import History, shift_us, shifted
 from mesos_actor.actors.master_parts.membership.restores import Restores
 from mesos_actor.actors.master_parts.offers import Offers
-from mesos_actor.actors.master_parts.chunks import ChunkedWork, Chunks
 from mesos_actor.actors.master_parts.reconciliation import is_result_awaited, status_of
 from mesos_actor.actors.master_parts.reconciliation import known as known_status
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations

@@ -1,4 +1,5 @@
-"""Finds drivers that hold the capacity for which their own jobs wait. A driver is a job that has started or owns others."""
+"""Finds drivers that hold the capacity for which their own jobs wait. A driver is a job that has started or owns
+others."""
 
 from __future__ import annotations
 

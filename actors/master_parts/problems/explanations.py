@@ -375,7 +375,12 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
 
     state = view.scheduling.state
     keeping = (state.kept.of(entry).items() for entry in state.frameworks[framework.framework_id].jobs.values())
-    hosts = [view.cluster.agents[agent_id].info.hostname for capacities in keeping for agent_id, keeping_here in capacities if keeping_here.held]
+    hosts = [
+        view.cluster.agents[agent_id].info.hostname
+        for capacities in keeping
+        for agent_id, keeping_here in capacities
+        if keeping_here.held
+    ]
     if hosts:
         findings["kept_on"] = hosts[:MAX_RECENT]
 
@@ -399,7 +404,10 @@ def _describe_declines(view: View, framework: FrameworkEntry, guest: Guest) -> I
         gathering = state.gatherings.on[host]
         size = _text({name: gathering.size[index] / MILLI for name, index in state.kinds.index.items()})
         basis = "a guess" if gathering.is_guess else "the size of its tasks"
-        yield f"Capacity is gathering for it on {view.cluster.agents[host.agent_id].info.hostname}, up to {size} ({basis})."
+        yield (
+            f"Capacity is gathering for it on {view.cluster.agents[host.agent_id].info.hostname}, up to "
+            f"{size} ({basis})."
+        )
 
     pause_s = (state.gatherings.guess_again_us(guest) - view.now_us) / 1e6
     if not guest.hosts and not guest.is_trusted() and pause_s > 0:

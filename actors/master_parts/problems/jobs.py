@@ -309,10 +309,15 @@ def _of_fault(
         case "stranded":
             title = f"{name} has {instances} on a draining host with nowhere to go"
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
-            remedy = "Free up capacity on another host, or uncordon the draining host. For a volume: mesos-actor volume move"
+            remedy = (
+                "Free up capacity on another host, or uncordon the draining host. For a volume: mesos-actor volume move"
+            )
             if fault.text:
                 text = sentence(f"The drain waits: {fault.text}")
-                remedy = "Bring the other instances back, free up capacity on another host, or repeat the drain with --force."
+                remedy = (
+                    "Bring the other instances back, free up capacity on another host, or repeat the "
+                    "drain with --force."
+                )
             line = why
         case _:
             return _of_warning(problem, name, progress, fault, why)

@@ -22,7 +22,12 @@ from mesos_actor.actors.master_parts.problems.members import of_expired_users, o
 from mesos_actor.actors.master_parts.problems.memory_share import memory_share_rows
 from mesos_actor.actors.master_parts.problems.obstacles import ObstacleFinder, fit_rows
 from mesos_actor.actors.master_parts.problems.problem import Problem, command
-from mesos_actor.actors.master_parts.problems.restores import of_awaited_hosts, of_held_jobs, of_newer_instances, of_orphan
+from mesos_actor.actors.master_parts.problems.restores import (
+    of_awaited_hosts,
+    of_held_jobs,
+    of_newer_instances,
+    of_orphan,
+)
 from mesos_actor.actors.master_parts.problems.slow_starts import of_slow_starts
 from mesos_actor.actors.master_parts.problems.suspects import of_suspects
 from mesos_actor.actors.master_parts.problems.upgrades import of_upgrade

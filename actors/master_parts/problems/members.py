@@ -85,7 +85,9 @@ def of_lost_role(framework: FrameworkEntry) -> Problem:
         line = command(job.kind, "apply", "FILE")
 
     progress = framework.progress
-    lacks_instances = bool(job and job.properties.has_service_instances and progress and progress.ready < progress.wanted)
+    lacks_instances = bool(
+        job and job.properties.has_service_instances and progress and progress.ready < progress.wanted
+    )
     return Problem(
         kind="owner-left",
         severity="critical" if lacks_instances else "warning",

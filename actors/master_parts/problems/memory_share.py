@@ -59,7 +59,11 @@ def _share_of_hosts(view: View, needs: Needs) -> int:
         resources = info.resources.for_role(needs.role)
         if resources.millicpus():
             spec = HostSpec.of(AgentId(info.hostname), info)
-            shares = suitable if meets_constraints and fit(checked, spec, checked.free_capacity_in(spec, resources)) else others
+            shares = (
+                suitable
+                if meets_constraints and fit(checked, spec, checked.free_capacity_in(spec, resources))
+                else others
+            )
             shares.append(resources.scalars().get("mem", 0) * millicpus // resources.millicpus())
     return min(suitable or others, default=millicpus * MEM_PER_CPU_MIB)
 

@@ -118,7 +118,10 @@ class ObstacleFinder:
             spec = HostSpec.of(host.agent_id, host.info)
             resources = (host.total if isinstance(host, AgentEntry) else host.info.resources).for_role(needs.role)
             result = fit(
-                request.without_conditions() if is_known else request, spec, request.free_capacity_in(spec, resources), peers
+                request.without_conditions() if is_known else request,
+                spec,
+                request.free_capacity_in(spec, resources),
+                peers,
             )
             if result.reason is Misfit.CONSTRAINT and result.constraint is not None:
                 unmet[result.constraint] = None
@@ -136,7 +139,9 @@ class ObstacleFinder:
             # Under CLUSTER or GROUP_BY, the count depends on the order of the hosts, and so proves nothing.
             if any(relation.operator in (Operator.CLUSTER, Operator.GROUP_BY) for relation in request.relations):
                 return None
-            text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {fitting_count} at once"
+            text = (
+                f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {fitting_count} at once"
+            )
             return Obstacle(text, "ask for fewer or smaller tasks, or add hosts", command("hosts"))
         if closed:
             return self._of_closed(closed, of_volume)

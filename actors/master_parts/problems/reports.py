@@ -30,7 +30,11 @@ class ProgressReports(TermPart):
     def store(self, ctx: Context, framework: FrameworkEntry, new: Progress) -> None:
         """Store a job's progress, and note since when each kind of fault has lasted."""
         assert framework.job is not None
-        if framework.job.properties.has_service_instances and framework.progress and (text := _change(framework.progress, new)):
+        if (
+            framework.job.properties.has_service_instances
+            and framework.progress
+            and (text := _change(framework.progress, new))
+        ):
             self.journal.add(ctx, "service-changed", text, framework_id=framework.framework_id)
         if new.running and not framework.first_report[0]:
             framework.first_report = (ctx.now_us, new.done + new.failed + new.skipped)

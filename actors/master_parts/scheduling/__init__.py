@@ -1,8 +1,10 @@
 """The scheduler core: decides which waiting job gets which host, when, and what must make way for it.
 
-It rests on one question, which one function answers: **how many tasks of this resource request fit in this free capacity?** (`fit`)
+It rests on one question, which one function answers: **how many tasks of this resource request fit in this free
+capacity?** (`fit`)
 
-- A `ResourceRequest` is all that one task needs: scalars, ports, constraints, relations such as `rack:UNIQUE`, and time.
+- A `ResourceRequest` is all that one task needs: scalars, ports, constraints, relations such as `rack:UNIQUE`, and
+  time.
 - A `FreeCapacity` is what is free on one host, and a `Load` is what a task takes of it.
 - `fit` returns a count, or the reason why that count is 0.
 
@@ -33,6 +35,7 @@ from mesos_actor.actors.master_parts.scheduling.diagnosis import HOPELESS
 from mesos_actor.actors.master_parts.scheduling.facts import Cost, HostFacts, Occupant, VictimCosts
 from mesos_actor.actors.master_parts.scheduling.fit import Fit, Misfit, fit
 from mesos_actor.actors.master_parts.scheduling.forecast import VALID_US_PER_WORK, Forecaster, Forecasts, QueueStatus
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity, Load
 from mesos_actor.actors.master_parts.scheduling.guests import Guest
 from mesos_actor.actors.master_parts.scheduling.host import Claim, Host
 from mesos_actor.actors.master_parts.scheduling.matching import LOOKUPS_PER_WORK, MatchingHosts
@@ -46,8 +49,14 @@ from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter
 from mesos_actor.actors.master_parts.scheduling.queue.role_tree import MILLIONTHS
 from mesos_actor.actors.master_parts.scheduling.queue.usage import UsageKey
 from mesos_actor.actors.master_parts.scheduling.quota_rules import user_limit_text
-from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, HostSpec, Peers, ResourceRequest, Window, slots_of
-from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, Load, FreeCapacity
+from mesos_actor.actors.master_parts.scheduling.request import (
+    NEVER_US,
+    HostSpec,
+    Peers,
+    ResourceRequest,
+    Window,
+    slots_of,
+)
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.timeline import Booking, end_of
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
@@ -68,6 +77,7 @@ __all__ = [
     "Fit",
     "Forecaster",
     "Forecasts",
+    "FreeCapacity",
     "Guest",
     "Host",
     "HostFacts",
@@ -86,7 +96,6 @@ __all__ = [
     "QueueStatus",
     "Refusal",
     "ResourceRequest",
-    "FreeCapacity",
     "SchedulerCore",
     "SchedulingState",
     "UsageKey",

@@ -83,7 +83,8 @@ class SchedulerCore:
             self.state.update_jobs(state)
 
     def remove_framework(self, framework: FrameworkId) -> None:
-        """Remove a framework with its filters and kept capacity. Its resources may be recovered before or afterwards."""
+        """Remove a framework with its filters and kept capacity. Its resources may be recovered before or
+        afterwards."""
         state = self.state.frameworks.get(framework)
         if state is not None and state.is_known:
             state.is_known = state.is_active = False
@@ -514,7 +515,8 @@ class SchedulerCore:
         return (explainer.refusal(host) for host, explainer in pairs)
 
     def find_passed_over(self, framework: FrameworkId, now_us: int) -> str:
-        """Return the port or relation that keeps the framework from a host with free capacity; empty if none is known."""
+        """Return the port or relation that keeps the framework from a host with free capacity; empty if none is
+        known."""
         texts = (Explainer(self.state, job, now_us).find_passed_over() for job in self._jobs_in(framework, ()))
         return next(filter(None, texts), "")
 

@@ -21,6 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.scheduling.fit import Misfit, fit
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.planning import alternatives
 from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart
@@ -28,7 +29,6 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDeman
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter
 from mesos_actor.actors.master_parts.scheduling.request import Need, Peers
-from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Search, Snapshot
 from mesos_actor.actors.master_parts.scheduling.timeline import Booking, Packing, Timeline
 from mesos_actor.actors.master_parts.scheduling.vectors import contains
@@ -113,7 +113,9 @@ class Diagnoser:
     def _fits_when_empty(self, search: Search) -> bool:
         return self._fits(search, {host: host.capacity(search.job) for host in search.all_hosts()})
 
-    def _fits(self, search: Search, free_by_host: Mapping[Host, FreeCapacity], peers: Mapping[Need, Peers] | None = None) -> bool:
+    def _fits(
+        self, search: Search, free_by_host: Mapping[Host, FreeCapacity], peers: Mapping[Need, Peers] | None = None
+    ) -> bool:
         self._snapshot.work += len(free_by_host)
         return bool(Packing(free_by_host, peers).place(search))
 
@@ -191,7 +193,9 @@ class Diagnoser:
         windows = {host: self._snapshot.view(host).windows for host in hosts}
         if not Packing(free_by_host, peers, windows, self._now_us).place(search):
             request = search.needs[0].request
-            reasons = {fit(request, host.spec, free_by_host[host], None, windows[host], self._now_us).reason for host in hosts}
+            reasons = {
+                fit(request, host.spec, free_by_host[host], None, windows[host], self._now_us).reason for host in hosts
+            }
             reason = "maintenance" if Misfit.MAINTENANCE in reasons else "outlasts"
         return Diagnosis(search, reason, backfill_limit_us=self._longest_gap_us(search, bookings))
 

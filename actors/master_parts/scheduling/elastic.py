@@ -10,8 +10,8 @@
    **rescued**: a service yields capacity for one task or gang if the user runs no batch, and fair share puts the user
    first. Any elastic work does so for an overdue job. If the rescued job is elastic itself, that capacity is its
    **foothold**, which other elastic work cannot take back.
-5. Elastic work may use idle guarantees. What it holds counts as free for them, so it takes no capacity in the quotas from
-   others.
+5. Elastic work may use idle guarantees. What it holds counts as free for them, so it takes no capacity in the quotas
+   from others.
 
 preemption/elastic_victims.py chooses the tasks that yield.
 """

@@ -8,6 +8,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from mesos_actor.actors.master_parts.scheduling.fit import Fit, Misfit, describe_misfit, fit
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.gathering import Gatherer
 from mesos_actor.actors.master_parts.scheduling.host import Bundle, Host
 from mesos_actor.actors.master_parts.scheduling.offers.allocation import Refusal
@@ -16,7 +17,6 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDeman
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.quota_rules import quota_text
 from mesos_actor.actors.master_parts.scheduling.request import ResourceRequest
-from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState, Withheld
 from mesos_actor.actors.master_parts.scheduling.vectors import contains
 from mesos_actor.protocol.ids import id_number
@@ -58,7 +58,9 @@ def _cause_of(result: Fit, request: ResourceRequest, host: Host, job: QueueEntry
     text = describe_misfit(result, request, host.spec)
     closed = host.closed_ports(job.preferences.port_owner)
     if any(first <= result.port <= last for first, last in closed):
-        text = f"port {result.port} is kept for another service there: for an instance with a volume, or for its clients"
+        text = (
+            f"port {result.port} is kept for another service there: for an instance with a volume, or for its clients"
+        )
     elif closed and result.reason is Misfit.TOO_FEW_PORTS:
         text += "; some are kept for other services: for instances with volumes, or for their clients"
     return _Cause(_REASON_OF[result.reason], text)
@@ -91,7 +93,9 @@ class Explainer:
             return ""
 
         for host in islice(self._state.open, MAX_SEARCHED):
-            for result, request in self._fit_missing(job.pending, host, self._free_capacity_in(host, host.offerable(job))):
+            for result, request in self._fit_missing(
+                job.pending, host, self._free_capacity_in(host, host.offerable(job))
+            ):
                 if result.port or result.reason in (Misfit.RELATION, Misfit.TOO_FEW_PORTS):
                     return _cause_of(result, request, host, self._job).text
         return ""
@@ -156,7 +160,9 @@ class Explainer:
     def _free_capacity_in(self, host: Host, bundle: Bundle) -> FreeCapacity:
         return self._state.free_capacity_in(self._job, host, bundle)
 
-    def _fit_missing(self, pending: PendingDemand, host: Host, capacity: FreeCapacity) -> Iterator[tuple[Fit, ResourceRequest]]:
+    def _fit_missing(
+        self, pending: PendingDemand, host: Host, capacity: FreeCapacity
+    ) -> Iterator[tuple[Fit, ResourceRequest]]:
         """Try the first missing tasks whose scalars are in `capacity`."""
         windows = self._state.facts.windows(host.agent_id)
         triples = zip(pending.requests, pending.missing_counts, self._peers, strict=True)
@@ -168,7 +174,9 @@ class Explainer:
 
     def _cause_in_fit(self, host: Host, bundle: Bundle) -> _Cause | None:
         pending = self._job.pending
-        results = [] if pending is None else list(self._fit_missing(pending, host, self._free_capacity_in(host, bundle)))
+        results = (
+            [] if pending is None else list(self._fit_missing(pending, host, self._free_capacity_in(host, bundle)))
+        )
         if not results or any(result for result, _ in results):
             return None
         result, request = results[0]
@@ -205,7 +213,9 @@ class Explainer:
             if host not in self._state.gatherings.on:
                 return _Cause("gathering", "capacity is gathering in the job's quota for a framework below its share")
             left_us = self._state.gatherings.on[host].until_us - self._now_us
-            text = f"capacity is gathering there for a framework below its share, for at most {left_us / 1e6:.0f} s more"
+            text = (
+                f"capacity is gathering there for a framework below its share, for at most {left_us / 1e6:.0f} s more"
+            )
             return _Cause("gathering", text)
         if self._is_kept_for_plan(host, bundle):
             return _Cause("planned", "what is free is kept for a job ahead in the queue; a shorter time limit may help")

@@ -8,9 +8,9 @@ from typing import Literal
 
 import msgspec
 
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.request import HostSpec, Window
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.protocol.ids import Address, AgentId
 from mesos_actor.protocol.messages.values import AgentInfo, Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -34,7 +34,8 @@ class Occupant(msgspec.Struct, eq=False):
     is_ending: bool = False
     """Whether somebody has asked for it to be killed."""
     is_preempted: bool = False
-    """Whether the cluster is taking its capacity away, or it is a stopping instance of a scaling service. It ends soon."""
+    """Whether the cluster is taking its capacity away, or it is a stopping instance of a scaling service. It ends
+    soon."""
     is_victim: bool = False
     """Whether a preemption has asked for it to be killed."""
     number: int = 0
@@ -44,7 +45,8 @@ class Occupant(msgspec.Struct, eq=False):
 
 
 class Cost(enum.IntEnum):
-    """What the end of a victim costs its owner. A preemption takes a more expensive one only if the cheaper are not enough."""
+    """What the end of a victim costs its owner. A preemption takes a more expensive one only if the cheaper are not
+    enough."""
 
     BATCH = enum.auto()
     """Anything but the capacity of a service's instance."""
@@ -58,7 +60,9 @@ class VictimCosts:
 
     def of(self, occupant: Occupant) -> Cost:
         """Return the cost of this victim, after those that the plan has taken."""
-        is_service_instance = occupant.job.preferences.is_service and occupant.kind != "offer" and not occupant.is_ending
+        is_service_instance = (
+            occupant.job.preferences.is_service and occupant.kind != "offer" and not occupant.is_ending
+        )
         return Cost.SPARE_INSTANCE if is_service_instance else Cost.BATCH
 
     def mark(self, occupant: Occupant, *, is_taken: bool) -> None:

@@ -1,8 +1,8 @@
 """How many tasks of a resource request fit on a host, or why none does. No other function of the leader decides that.
 
 Offers, planned and expected starts, preemption, `why`, problems, time limits and pools all call `fit`. They differ only
-in the capacity that they pass: what is free now, what will be free at some time, what would be free without some victims,
-or all of an empty host. A job's own scheduler has the last word; a property test holds the two together.
+in the capacity that they pass: what is free now, what will be free at some time, what would be free without some
+victims, or all of an empty host. A job's own scheduler has the last word; a property test holds the two together.
 """
 
 from __future__ import annotations
@@ -16,8 +16,15 @@ from typing import TypeVar
 import msgspec
 
 from mesos_actor.actors.constraints import Constraint, Operator
-from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, NOWHERE, HostSpec, Peers, ResourceRequest, Window
 from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
+from mesos_actor.actors.master_parts.scheduling.request import (
+    NEVER_US,
+    NOWHERE,
+    HostSpec,
+    Peers,
+    ResourceRequest,
+    Window,
+)
 from mesos_actor.protocol.resources import ranges
 
 H = TypeVar("H")
@@ -164,7 +171,9 @@ def closing_time_us(request: ResourceRequest, window: Window) -> int:
     return window.start_us - request.stay_us if request.stay_us else NEVER_US
 
 
-def orders_to_try(request: ResourceRequest, hosts: Sequence[H], spec_of: Callable[[H], HostSpec]) -> Iterator[Sequence[H]]:
+def orders_to_try(
+    request: ResourceRequest, hosts: Sequence[H], spec_of: Callable[[H], HostSpec]
+) -> Iterator[Sequence[H]]:
     """Yield the orders in which to offer the hosts to a gang, until one holds all of its tasks.
 
     Placing tasks host by host can fail under a relation although a placement exists. Under CLUSTER the first host

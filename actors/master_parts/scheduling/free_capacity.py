@@ -1,7 +1,8 @@
 """What a task takes of a host, and what a host has free. Both count scalars, ports and task slots.
 
-Slots express `exclusive`. A host has ALL_SLOTS. An ordinary task takes one, an exclusive task takes all, and an instance of
-a service with `every_host` takes none. So an exclusive task shares its host with such instances, and with nothing else.
+Slots express `exclusive`. A host has ALL_SLOTS. An ordinary task takes one, an exclusive task takes all, and an
+instance of a service with `every_host` takes none. So an exclusive task shares its host with such instances, and with
+nothing else.
 """
 
 from __future__ import annotations

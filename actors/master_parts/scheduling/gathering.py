@@ -44,7 +44,8 @@ MAX_CLUSTER_US = 20 * 60 * 1_000_000
 CHANCES_PER_HOST = 2
 """Each end of a task is a chance to begin. After this many for each host, most hosts have given one."""
 CHANCES_PER_EXECUTOR = 8
-"""A further executor takes capacity from tasks, so a guest first gets this many chances to fill the hosts that it has."""
+"""A further executor takes capacity from tasks, so a guest first gets this many chances to fill the hosts that it
+has."""
 MAX_TRIED_SIZES = 8
 MAX_EXAMINED = 16
 """The guests that are considered for one offer. The next offer goes on with the others."""

@@ -61,7 +61,8 @@ class Gathering(msgspec.Struct, eq=False):
     share: int
     """The size in millionths of the cluster, or of the quota in which the capacity is kept too."""
     quota_rival: QueueEntry | None
-    """The job that has used up a quota of the guest, if any. The capacity is then also kept in that quota, on all hosts."""
+    """The job that has used up a quota of the guest, if any. The capacity is then also kept in that quota, on all
+    hosts."""
     is_guess: bool
     since_us: int
     until_us: int

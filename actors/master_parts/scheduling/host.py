@@ -13,9 +13,9 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity, Load
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.request import HostSpec
-from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import AgentId

@@ -1,12 +1,13 @@
 """Keeps the capacity of a service's instance while that instance is down.
 
-The capacity stays allocated to the service, as if the instance still ran. So it counts in the service's share and quota, and
-offers need no rule for it. Kept capacity is never more than its instance has had, so it needs no check against the quotas. If part
-of the capacity is not free, as after a reboot with fewer resources, the rest is taken as soon as it becomes free. When the
-instance is due to start, its capacity is opened for one search of the service alone (offers/run.py).
+The capacity stays allocated to the service, as if the instance still ran. So it counts in the service's share and
+quota, and offers need no rule for it. Kept capacity is never more than its instance has had, so it needs no check
+against the quotas. If part of the capacity is not free, as after a reboot with fewer resources, the rest is taken as
+soon as it becomes free. When the instance is due to start, its capacity is opened for one search of the service alone
+(offers/run.py).
 
-The service's scheduler says what capacity to keep, and the master adds that of instances whose end the scheduler has not
-heard of yet (sharing/ended_instances.py).
+The service's scheduler says what capacity to keep, and the master adds that of instances whose end the scheduler has
+not heard of yet (sharing/ended_instances.py).
 """
 
 from __future__ import annotations
@@ -138,7 +139,8 @@ class KeptCapacity:
     def fill(self, agent_id: AgentId, owner: QueueEntry | None = None) -> None:
         """Allocate what the host's kept capacity lacks, as far as it is free. Call this whenever resources become free.
 
-        `owner` has just held those resources. Its kept capacity comes first, or a job that is short could take another's.
+        `owner` has just held those resources. Its kept capacity comes first, or a job that is short could take
+        another's.
         """
         capacities = self._by_host.get(agent_id)
         if capacities is None:
@@ -212,8 +214,8 @@ class KeptCapacity:
         return opened
 
     def _blocks_other_instances(self, job: QueueEntry) -> bool:
-        """Whether only the kept capacity of several services keeps the job's role above a limit, which was lowered since their
-        instances started. Each instance would then wait for the others' capacity."""
+        """Whether only the kept capacity of several services keeps the job's role above a limit, which was lowered
+        since their instances started. Each instance would then wait for the others' capacity."""
         if job.account is None:
             return False
 

@@ -7,8 +7,9 @@ The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system",
 2. A later job is planned only on hosts that no earlier planned job could use. So partitions do not block each other.
    But it may share their hosts if it is overdue, or if only one of the two needs GPUs or the like: the earlier start
    may be weeks away, for a reason that does not concern the later job.
-3. If the limits do not free up capacity, the job waits for tasks without one, the oldest first. That choice is stable, since
-   whatever starts later is younger. Of tasks that start together, those that have passed the job count as younger.
+3. If the limits do not free up capacity, the job waits for tasks without one, the oldest first. That choice is stable,
+   since whatever starts later is younger. Of tasks that start together, those that have passed the job count as
+   younger.
 4. A job never waits for a service. Another task may be a service in all but name, so the tasks that are older than half
    of the job's wait come last, and are not waited for beyond a certain age. As the wait grows, every task that does end
    counts again.
@@ -21,6 +22,7 @@ from functools import cached_property
 from operator import add, attrgetter, sub
 
 from mesos_actor.actors.master_parts.scheduling.facts import Occupant
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity, Load
 from mesos_actor.actors.master_parts.scheduling.gathering import Gatherer
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart, max_age_us
@@ -28,7 +30,6 @@ from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDeman
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITED, QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, Need
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Search, Snapshot
 from mesos_actor.actors.master_parts.scheduling.timeline import SIMULTANEOUS_US, SOMEDAY_US, Booking, Release, Timeline
 from mesos_actor.actors.master_parts.scheduling.vectors import FIRST_SPECIAL_INDEX, Vector, contains
@@ -54,8 +55,8 @@ def alternatives(pending: PendingDemand) -> list[list[Need]]:
 
 
 def end_by_limit_us(occupant: Occupant, now_us: int) -> int:
-    """Return when a task ends at the latest; NEVER_US if nothing says so. A task that is ending still holds its capacity,
-    so its end is after `now_us`."""
+    """Return when a task ends at the latest; NEVER_US if nothing says so. A task that is ending still holds its
+    capacity, so its end is after `now_us`."""
     if occupant.is_preempted:
         return now_us + 1
     if occupant.runs_until_stopped or not occupant.time_limit_us:
@@ -112,7 +113,8 @@ class Planner:
         if pending.declined_until_us:
             hosts = [host for host in hosts if pending.declined_until_us.get(host.agent_id, 0) <= snapshot.now_us]
 
-        # The capacity that gathers for a guest looks free. A plan that moved there would give up the capacity that it has kept.
+        # The capacity that gathers for a guest looks free. A plan that moved there would give up the capacity that it
+        # has kept.
         gatherer = Gatherer(snapshot.state)
         kept = {host for host in snapshot.state.gatherings.on if gatherer.is_kept_from(job, host)}
         for needs in alternatives(pending):
@@ -187,8 +189,8 @@ class _StartFinder:
         return plan
 
     def _awaits_answer_of_service(self, plan: PlannedStart) -> bool:
-        """Whether the job would fit now in capacity that is on offer to a service. A service is offered more hosts than it
-        needs, so only its answer shows which of the free capacity the job can spare."""
+        """Whether the job would fit now in capacity that is on offer to a service. A service is offered more hosts than
+        it needs, so only its answer shows which of the free capacity the job can spare."""
         if plan.start_us != self._now_us:
             return False
         occupants = (occupant for host in plan.hosts for occupant in self._snapshot.view(host).occupants)
@@ -221,12 +223,13 @@ class _StartFinder:
         if age_us > max_age_us(self._state.facts, occupant.job):
             return NEVER_US
 
-        # A plan that prefers young tasks moves to wherever it has just let one in, and gives up the capacity it has kept.
-        # That costs a batch a turn, but a service's replacement cannot spare one.
+        # A plan that prefers young tasks moves to wherever it has just let one in, and gives up the capacity it has
+        # kept. That costs a batch a turn, but a service's replacement cannot spare one.
         return (LIKELY_US if self._job in self._state.replacing else DOUBTFUL_US) + since_us
 
     def _handicap_us(self, holder: QueueEntry) -> int:
-        """A plan that waited for a task which it has let into its spare capacity would count that capacity as spare again."""
+        """A plan that waited for a task which it has let into its spare capacity would count that capacity as spare
+        again."""
         return PASSING_US if self._is_behind(holder) else 0
 
     def _is_behind(self, holder: QueueEntry) -> bool:
@@ -238,8 +241,8 @@ class _StartFinder:
         return tree.sort_key_of(holder) > tree.sort_key_of(job)
 
     def _has_passed(self, host: Host, holder: QueueEntry) -> bool:
-        """Whether the holder's newest tasks have got capacity that the plan did not need, on its hosts or on others. If the
-        plan moved into that capacity at once, later jobs would get the kept capacity too."""
+        """Whether the holder's newest tasks have got capacity that the plan did not need, on its hosts or on others. If
+        the plan moved into that capacity at once, later jobs would get the kept capacity too."""
         previous = self._state.plans.get(self._job)
         if previous is None or not self._is_behind(holder):
             return False
@@ -251,8 +254,8 @@ class _StartFinder:
 
     @cached_property
     def _awaits_own_task(self) -> bool:
-        """Whether the previous plan needs no more than the capacity of one of the job's tasks. It then keeps nothing, and
-        must be free to move: a host with a stream of short tasks always has one that has just started."""
+        """Whether the previous plan needs no more than the capacity of one of the job's tasks. It then keeps nothing,
+        and must be free to move: a host with a stream of short tasks always has one that has just started."""
         previous = self._state.plans[self._job]
         for host, load in previous.hosts.items():
             if self._state.hosts.get(host.agent_id) is not host:  # it was removed
@@ -358,8 +361,8 @@ class _StartFinder:
     def _within_quota(
         self, account: QuotaAccount, plan: PlannedStart, hosts_free_us: int, active_hosts: Sequence[Host]
     ) -> PlannedStart | None:
-        """Complete a plan whose hosts are free at `hosts_free_us`. If the quotas have free capacity only later, no host is kept:
-        a role at its limit must not take even more from the others."""
+        """Complete a plan whose hosts are free at `hosts_free_us`. If the quotas have free capacity only later, no host
+        is kept: a role at its limit must not take even more from the others."""
         size = self._unreserved_size(plan)
         profiles = (self._timeline.profile(self._job, host) for host in active_hosts)
         releases = [release for profile in profiles for release in profile.releases if release.occupant.kind != "claim"]
@@ -411,7 +414,9 @@ class _StartFinder:
         quotas = self._snapshot.trial_quotas()
 
         def has_capacity() -> bool:
-            return contains(quotas.free_capacity(self._job), size) and contains(quotas.user_capacity(self._job), whole_size)
+            return contains(quotas.free_capacity(self._job), size) and contains(
+                quotas.user_capacity(self._job), whole_size
+            )
 
         if has_capacity():
             return self._now_us

@@ -5,20 +5,20 @@ from __future__ import annotations
 import msgspec
 
 from mesos_actor.actors.master_parts.scheduling.facts import HostFacts
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity, Load
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.queue.demand import UNLIMITED_BATCH_US
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter
 from mesos_actor.actors.master_parts.scheduling.quota_rules import counts_towards_guarantee
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
 MIN_DOUBTFUL_US = 5 * 60 * 1_000_000
 
 
 def max_age_us(facts: HostFacts, job: QueueEntry) -> int:
-    """Return the age from which no capacity is kept for the end of the job's tasks without a time limit. A notebook, or a
-    workflow's driver whose steps stand behind the waiting job, must not idle the cluster for long."""
+    """Return the age from which no capacity is kept for the end of the job's tasks without a time limit. A notebook, or
+    a workflow's driver whose steps stand behind the waiting job, must not idle the cluster for long."""
     longest_run_us = facts.longest_run_us(job.preferences.principal)
     return min(UNLIMITED_BATCH_US, max(MIN_DOUBTFUL_US, 2 * longest_run_us))
 

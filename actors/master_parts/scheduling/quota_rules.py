@@ -34,7 +34,8 @@ def idle_charges(book: QuotaBook, host: Host, kinds: Kinds) -> Charges:
 
 
 def within_quota(account: QuotaAccount, bundle: Bundle, kinds: Kinds, *, borrows: bool) -> Bundle | None:
-    """The part of `bundle` for which the account has free capacity: `bundle` itself if that is all, None if it is useless."""
+    """The part of `bundle` for which the account has free capacity: `bundle` itself if that is all, None if it is
+    useless."""
     resources, vector = bundle
     is_reserved = vector[0] and vector[1] and resources.entries[0].role == account.role != "*"
     is_counted = is_reserved and not account.allowances and len(resources.roles()) == 1
@@ -63,7 +64,9 @@ def within_quota(account: QuotaAccount, bundle: Bundle, kinds: Kinds, *, borrows
     cut = resources
     if any(amount < entry.scalar for entry, amount in kept.items()):
         cut, vector = with_amounts(resources, kept, kinds)
-    if is_useless((cut, vector), (resource_index for resource_index in ESSENTIAL if not capacities["*"][resource_index])):
+    if is_useless(
+        (cut, vector), (resource_index for resource_index in ESSENTIAL if not capacities["*"][resource_index])
+    ):
         return None
     return bundle if cut is resources else (cut, vector)
 

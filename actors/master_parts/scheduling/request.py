@@ -9,8 +9,8 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint, Site, built_in_attributes, parse_constraint
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity, Load
 from mesos_actor.actors.master_parts.scheduling.matching import MatchingHosts
-from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector
 from mesos_actor.protocol.ids import AgentId, host_of
 from mesos_actor.protocol.messages.values import AgentInfo, Demand
@@ -130,7 +130,8 @@ class ResourceRequest(msgspec.Struct, eq=False):
         return replace(self, conditions=()) if self.conditions else self
 
     def load_on(self, host: HostSpec, capacity: FreeCapacity, count: int = 1) -> Load:
-        """Return what `count` tasks take of `capacity`. An exclusive task takes all cpus and memory of that capacity."""
+        """Return what `count` tasks take of `capacity`. An exclusive task takes all cpus and memory of that
+        capacity."""
         vector = self.shape if count == 1 else tuple([count * amount for amount in self.shape])
         if self.is_exclusive:
             vector = (*map(max, vector[:2], capacity.free), *vector[2:])
@@ -143,7 +144,9 @@ class ResourceRequest(msgspec.Struct, eq=False):
     def free_capacity_in(self, host: HostSpec, free: Resources, slots: int = ALL_SLOTS) -> FreeCapacity:
         """Return the capacity that the resources `free` of this host are for the request."""
         free_ports = free.ranges("ports")
-        return FreeCapacity(self.kinds.vector(free), ranges.subtract(host.ports, free_ports), ranges.size(free_ports), slots)
+        return FreeCapacity(
+            self.kinds.vector(free), ranges.subtract(host.ports, free_ports), ranges.size(free_ports), slots
+        )
 
 
 def slots_of(*, is_exclusive: bool, is_on_every_host: bool) -> int:

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.scheduling.facts import Occupant
 from mesos_actor.actors.master_parts.scheduling.fit import fit
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.host import Claim, Host
 from mesos_actor.actors.master_parts.scheduling.matching import LOOKUPS_PER_WORK
 from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQuotas
 from mesos_actor.actors.master_parts.scheduling.request import Need, ResourceRequest, Window, slots_of
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 from mesos_actor.protocol.resources import ranges

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.constraints import Constraint
 from mesos_actor.actors.master_parts.scheduling.facts import HostFacts, Occupant
 from mesos_actor.actors.master_parts.scheduling.fit import Misfit, fit
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.guests import GatheringBook
 from mesos_actor.actors.master_parts.scheduling.host import Bundle, Claim, Host
 from mesos_actor.actors.master_parts.scheduling.kept_capacity import KeptCapacity
@@ -30,7 +31,6 @@ from mesos_actor.actors.master_parts.scheduling.queue.role_tree import MILLIONTH
 from mesos_actor.actors.master_parts.scheduling.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from mesos_actor.actors.master_parts.scheduling.readings import HostReadings
 from mesos_actor.actors.master_parts.scheduling.request import Peers, ResourceRequest
-from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector, contains
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
@@ -359,7 +359,8 @@ class SchedulingState:
         return not has_tenants and self.is_whole_host(host, vector)
 
     def is_whole_host(self, host: Host, vector: Vector) -> bool:
-        """Whether `vector` has all cpus and memory that the instances of services with `every_host` leave of the host."""
+        """Whether `vector` has all cpus and memory that the instances of services with `every_host` leave of the
+        host."""
         for holder in host.taken:
             if holder.preferences.is_on_every_host:
                 instances = self.facts.used(holder, host.agent_id) + self.kept.held(holder, host.agent_id)
@@ -373,7 +374,8 @@ class SchedulingState:
         return job.account.free_capacity(self.kinds.zero, borrows=job.borrows_guarantees)
 
     def has_no_capacity(self, job: QueueEntry) -> bool:
-        """Whether `free_capacity` keeps all unreserved resources from the job, or so much that none of its tasks fits."""
+        """Whether `free_capacity` keeps all unreserved resources from the job, or so much that none of its tasks
+        fits."""
         if job.account is None or REVOCABLE in job.scopes:
             return False
         capacity = self.free_capacity(job)
@@ -425,9 +427,9 @@ class SchedulingState:
         return bundle
 
     def _cut_to_quota(self, job: QueueEntry, account: QuotaAccount, bundle: Bundle) -> Bundle | None:
-        """A replacement goes before the queue and its plans. Without the claims of higher priorities, a preempted instance
-        would take back the quota that it has just freed, and be preempted again for ever. Other jobs yield only to
-        preemptions that are short of quota, which have victims on a host where they claim nothing."""
+        """A replacement goes before the queue and its plans. Without the claims of higher priorities, a preempted
+        instance would take back the quota that it has just freed, and be preempted again for ever. Other jobs yield
+        only to preemptions that are short of quota, which have victims on a host where they claim nothing."""
         if not self.claims or not (self.prioritized or job in self.replacing):
             return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
 

@@ -1,9 +1,9 @@
 """What is free when. Planned starts and expected starts are both found by `Timeline.earliest_start`.
 
 A timeline begins with a snapshot and a rule for when each running task ends. That gives each host a **profile**: its
-free capacity as a step function of time. A **booking** takes capacity from the profiles, so later searches keep out of its way, as
-in conservative backfill. (Mu'alem and Feitelson, "Utilization, predictability, workloads, and user runtime estimates",
-2001)
+free capacity as a step function of time. A **booking** takes capacity from the profiles, so later searches keep out of
+its way, as in conservative backfill. (Mu'alem and Feitelson, "Utilization, predictability, workloads, and user runtime
+estimates", 2001)
 
 A time is in microseconds. The end of a task without a time limit has no such time, but it has an order: a rule may put
 it at SOMEDAY_US or later, after all known times.
@@ -23,11 +23,11 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.scheduling.facts import Occupant
 from mesos_actor.actors.master_parts.scheduling.fit import fit, orders_to_try
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity, Load
 from mesos_actor.actors.master_parts.scheduling.host import NOTHING, Host
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITED, QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, Need, Peers, Window
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Search, Snapshot
 
 SOMEDAY_US = 1 << 80
@@ -35,9 +35,11 @@ SIMULTANEOUS_US = 2_000_000
 """Ends this close count as one. The ranks of a gang never start at quite the same time, and a plan for the moment at
 which just enough of them have ended would leave nothing spare."""
 MAX_PLACEMENTS = 32
-"""How often a search tries to place a gang whose tasks each have free capacity, but not together. One last try follows."""
+"""How often a search tries to place a gang whose tasks each have free capacity, but not together. One last try
+follows."""
 MAX_PEER_ENDS = 8
-"""The ends of a job's own tasks that a search under relations looks at. Each end changes the free capacity on all hosts."""
+"""The ends of a job's own tasks that a search under relations looks at. Each end changes the free capacity on all
+hosts."""
 
 EndRule: TypeAlias = Callable[[Host, Occupant], int]
 """Returns when the occupant of a host ends; NEVER_US if no plan may count on that."""
@@ -325,7 +327,8 @@ class Timeline:
                 changed = dict.fromkeys(range(len(hosts)))
             self._count_fitting_tasks(counts, (hosts[index] for index in changed if index < len(hosts)), time_us)
 
-            # A host's free capacity can only shrink until its next event, so the counts tell when placing is worth a try.
+            # A host's free capacity can only shrink until its next event, so the counts tell when placing is worth a
+            # try.
             may_try = failures < MAX_PLACEMENTS or not events
             if not (may_try and counts.suffice() and self._has_quota_capacity(search, time_us)):
                 continue
@@ -404,7 +407,8 @@ class Packing:
     def place(
         self, search: Search, preferred: Mapping[Host, FreeCapacity] | None = None, *, emptiest_first: bool = False
     ) -> Placement:
-        """Return what the tasks take of each host; empty unless all fit. `preferred` parts of the capacities fill first."""
+        """Return what the tasks take of each host; empty unless all fit. `preferred` parts of the capacities fill
+        first."""
         placement: Placement = {}
         for need in search.needs:
             shape = need.request.shape

@@ -1,8 +1,8 @@
 """Keeps the capacity of a service's instance from the moment it ends (scheduling/kept_capacity.py).
 
-The service's scheduler decides what capacity is kept, and stores that in its log. But the master would offer an instance's
-resources to the queue before the scheduler has heard of the instance's end. So the master keeps the capacity of every ended
-task of a service, until the scheduler has acknowledged that end and said what it wants.
+The service's scheduler decides what capacity is kept, and stores that in its log. But the master would offer an
+instance's resources to the queue before the scheduler has heard of the instance's end. So the master keeps the capacity
+of every ended task of a service, until the scheduler has acknowledged that end and said what it wants.
 
 Nothing here is persisted. An agent reports every end that is not acknowledged, so a new leader keeps that capacity too,
 also after a reboot of the whole cluster.

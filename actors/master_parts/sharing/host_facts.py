@@ -179,7 +179,8 @@ class MasterFacts(HostFacts):
             slots = slots_of(is_exclusive=True, is_on_every_host=False)
         unlisted = ranges.canonical((port, port) for port in unlisted_ports) if unlisted_ports else ()
 
-        # Any job may claim the capacity of an elastic instance that is stopping, so the plans of earlier jobs must count on it.
+        # Any job may claim the capacity of an elastic instance that is stopping, so the plans of earlier jobs must
+        # count on it.
         is_ending = agent.is_ending(task)
         is_yielding = is_ending and owner.runs_until_stopped and owner.job.preferences.min_tasks is not None
         is_victim = task.killed_by == PREEMPTION

@@ -316,7 +316,8 @@ class Preemptor(TermPart):
         return is_confirmed
 
     def _is_reclaiming_for_queue(self, job: QueueEntry) -> bool:
-        """Whether elastic work is yielding to another job of the same queue. That plan has capacity for equal jobs too."""
+        """Whether elastic work is yielding to another job of the same queue. That plan has capacity for equal jobs
+        too."""
         others = (other for other, preemption in self.preemptions.items() if preemption.is_for_fair_share)
         return job.preferences.is_queued and any(other.parent is job.parent for other in others)
 
@@ -363,7 +364,8 @@ class Preemptor(TermPart):
         if is_lost or ctx.now_us >= preemption.deadline_us:
             return True
 
-        # The job may have started in capacity that is kept for a planned start. The victims' capacity makes up for that.
+        # The job may have started in capacity that is kept for a planned start. The victims' capacity makes up for
+        # that.
         if preemption.is_for_fair_share and preemption.victims and job.holds:
             return False
         if not any(any(claim.load.vector) for claim in claims.values()):

@@ -147,7 +147,9 @@ class StartupGate(TermPart):
 
     def _could_start(self, agent: AgentEntry, service: FrameworkEntry, instance: Pending) -> bool:
         role = service.info.roles[0]
-        request = ResourceRequest.of(Demand(role, instance.resources, 1, constraints=instance.constraints), is_on_every_host=True)
+        request = ResourceRequest.of(
+            Demand(role, instance.resources, 1, constraints=instance.constraints), is_on_every_host=True
+        )
         spec = HostSpec.of(agent.agent_id, agent.info)
         free = agent.total.without(self.cluster.in_use(agent)).for_role(role)
         if not fit(request, spec, request.free_capacity_in(spec, free)):

@@ -12,8 +12,9 @@ from mesos_actor.protocol.ids import FrameworkId, TaskId
 def minimum_for(cluster: ClusterState, victim: Occupant, *, is_elastic: bool) -> int:
     """Return how many instances must be ready if this capacity is to be taken from its job.
 
-    The capacity of an instance that is unready or restarting has the same minimum, because a service that is short of instances
-    needs that one back. Elastic instances are the exception: by never getting ready, they could keep any share.
+    The capacity of an instance that is unready or restarting has the same minimum, because a service that is short of
+    instances needs that one back. Elastic instances are the exception: by never getting ready, they could keep any
+    share.
     """
     task = victim.subject
     if not victim.job.preferences.is_service or victim.is_victim:

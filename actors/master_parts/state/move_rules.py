@@ -1,7 +1,7 @@
 """The rules by which volumes move from one agent, the source, to another, the target. It is a two-phase commit.
 
     source      target
-    sending     receiving    Both copies are locked. The target checks its free space, the users stop, the files are copied.
+    sending     receiving    Both copies are locked. The target checks its space, the users stop, the files are copied.
     sending     received     The digests are equal, and the target has the files on its disk.
     sent        received     The commit. Until this write, the source may drop its record instead, and so cancel.
     sent        arrived      Tasks start on the target.

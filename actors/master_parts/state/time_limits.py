@@ -210,7 +210,9 @@ class TimeLimitTable:
         if any(count.hosts_version != self._hosts_version for count in counts.values()):
             self._has_changed = True
         pairs = zip(demands, all_needs, strict=True)
-        return tuple(self._judge(needs, demand.time_limit_ms or None, counts[needs].fitting_counts) for demand, needs in pairs)
+        return tuple(
+            self._judge(needs, demand.time_limit_ms or None, counts[needs].fitting_counts) for demand, needs in pairs
+        )
 
     def _refusal(self, role: str, limit_ms: int, partitions: Iterable[str]) -> str:
         strictest = self._strictest(role, partitions)
@@ -241,7 +243,9 @@ class TimeLimitTable:
             return self._fitting_counts[needs]
 
         compared_before = self._compared
-        fitting_counts = {membership: self._count_fitting_tasks(needs, hosts) for membership, hosts in self._hosts.items()}
+        fitting_counts = {
+            membership: self._count_fitting_tasks(needs, hosts) for membership, hosts in self._hosts.items()
+        }
         # Also the second half of a message's work is kept, or jobs with many cheap demands would take turns at being
         # postponed, and each would have the others judged again.
         if self._compared - compared_before >= MIN_KEPT_COMPARISONS or self._compared > MAX_COMPARED // 2:

@@ -187,8 +187,8 @@ def audit(
     as_json: AsJson = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Show the audit log: who sent which request from where, and the answer. Without the right `audit`, you see only your
-    own requests."""
+    """Show the audit log: who sent which request from where, and the answer. Without the right `audit`, you see only
+    your own requests."""
 
     since_us, until_us = period_us(since, until, datetime.now())
     rows = cluster.query("audit", {"principal": principal} if principal else {})

@@ -101,9 +101,9 @@ def drain(
 ) -> None:
     """Cordon a host and move its tasks away.
 
-    Services start replacements first and keep their min_instances; an instance with nowhere to go runs until the deadline.
-    Python calls finish. Other tasks are killed at the deadline; batches run them again and count no retry. Output files
-    and the ends of logs are saved on the masters. The drain continues if this command ends.
+    Services start replacements first and keep their min_instances; an instance with nowhere to go runs until the
+    deadline. Python calls finish. Other tasks are killed at the deadline; batches run them again and count no retry.
+    Output files and the ends of logs are saved on the masters. The drain continues if this command ends.
     """
     if lose and not mark_gone:
         raise InvalidInput("--lose: only --mark-gone destroys anything; add --mark-gone, or leave --lose out")

@@ -220,15 +220,17 @@ def resize(name: Name, size: Size, role: OfRole = "", host: OnHost = "", cluster
 def move(
     name: Name,
     to: Annotated[str, Option("--to", metavar="HOST", help="The new host, or its agent's id.")],
-    new_ports: Annotated[bool, Option("--new-ports", help="Move even if the instance's ports are taken there.")] = False,
+    new_ports: Annotated[
+        bool, Option("--new-ports", help="Move even if the instance's ports are taken there.")
+    ] = False,
     role: OfRole = "",
     host: OnHost = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Move a volume to another host, with the service that uses it.
 
-    The tasks that use the volume are stopped while its files are copied. The other volumes of the same instance go along.
-    The move continues if this command ends. To cancel a move, name the old host with --to.
+    The tasks that use the volume are stopped while its files are copied. The other volumes of the same instance go
+    along. The move continues if this command ends. To cancel a move, name the old host with --to.
     """
     from mesos_actor.apps.cli.operators.volume_moves import move_volume
 

@@ -80,7 +80,9 @@ class Policy:
         self.time_limits[role] = replace(self.time_limits.get(role, empty), **times_ms)
 
     def make_requests(self) -> list[ChangeRequest]:
-        requests: list[ChangeRequest] = [SetRoleWeight(new_id(), Role(role), milli) for role, milli in self.weights_milli.items()]
+        requests: list[ChangeRequest] = [
+            SetRoleWeight(new_id(), Role(role), milli) for role, milli in self.weights_milli.items()
+        ]
         requests += [UpdateTimeLimit(new_id(), limit) for limit in self.time_limits.values()]
         quotas = tuple(quota for quota in self.quotas.values() if not quota.is_empty)
         if quotas:

@@ -21,7 +21,10 @@ def apply(
     ],
     wait: Annotated[
         bool,
-        Option("--wait", help="For services: return when every instance runs; with status 1 if an instance does not come up."),
+        Option(
+            "--wait",
+            help="For services: return when every instance runs; with status 1 if an instance does not come up.",
+        ),
     ] = False,
     dry_run: Annotated[
         bool, Option("--dry-run", help="For services, batches and teams: only show what would happen.")

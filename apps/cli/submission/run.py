@@ -39,8 +39,8 @@ from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.output_names import DISCARD, earlier_name, file_name
 from mesos_actor.features.jobs.batch.records import Instance
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
-from mesos_actor.features.jobs.specs.front_ends import RUN
 from mesos_actor.features.jobs.specs.fields import index_texts
+from mesos_actor.features.jobs.specs.front_ends import RUN
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from mesos_actor.protocol.errors import InvalidInput, LocalError, Unavailable

@@ -176,8 +176,8 @@ def batch_from_options(
         str,
         Option(
             metavar="LIMITS",
-            help="Hard limits for each task, separate from its resource request: 'cpus:2;mem:1GiB;pids:100;io_read:10MiB'; "
-            "none: no limit.",
+            help="Hard limits for each task, separate from its resource request: "
+            "'cpus:2;mem:1GiB;pids:100;io_read:10MiB'; none: no limit.",
         ),
     ] = "",
     rlimit: Annotated[
@@ -305,7 +305,8 @@ def batch_from_options(
         str | None,
         Option(
             metavar="spread|pack",
-            help="spread: use as many hosts as possible. pack: use the fullest hosts that have free capacity. Default: pack.",
+            help="spread: use as many hosts as possible. pack: use the fullest hosts that have free "
+            "capacity. Default: pack.",
             parser=choice("spread", "pack"),
         ),
     ] = None,

@@ -421,7 +421,8 @@ def _job_fields(job: ListedJob) -> dict[str, str]:
 
 def _scale_fields(scale: ScaleState) -> dict[str, str]:
     fields = {
-        "scales": f"from {scale['min']} to {scale['max']} instances, one for each {scale['per_copy']:,.12g} of the number",
+        "scales": f"from {scale['min']} to {scale['max']} instances, one for each {scale['per_copy']:,.12g} "
+        "of the number",
         "number": "none yet",
         "no answer": scale["error"],
     }

@@ -549,8 +549,8 @@ class CallableFramework(BuiltInFramework):
         return call.lost - call.evictions < self.retries
 
     def _replace_unreachable(self, agent_id: AgentId, free: Resources) -> None:
-        """Queue the calls of one replaceable task again, if `free` has capacity for a call. Without free capacity they wait on,
-        since their host may yet return with the results."""
+        """Queue the calls of one replaceable task again, if `free` has capacity for a call. Without free capacity they
+        wait on, since their host may yet return with the results."""
         elsewhere = (task_id for task_id, status in self.unreachable_tasks.items() if status.agent_id != agent_id)
         task_id = next(filter(self._is_replaceable, elsewhere), None)
         if task_id is None:

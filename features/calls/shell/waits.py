@@ -28,8 +28,8 @@ NEXT_LOOK_S = 30.0
 
 
 class CallWaits:
-    """Finds out why the calls of `framework` wait, and asks for capacity for them. A call needs `share`, and a new worker
-    `overhead`. `tell` reports the reason."""
+    """Finds out why the calls of `framework` wait, and asks for capacity for them. A call needs `share`, and a new
+    worker `overhead`. `tell` reports the reason."""
 
     def __init__(
         self,
@@ -136,8 +136,8 @@ class CallWaits:
             self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor hosts")
         elif self.is_nested:
             self._report(
-                "all hosts are in use, and a call or task that waits for calls keeps its resources; leave capacity free with "
-                "smaller `max_workers` or `cpus` for the outer calls"
+                "all hosts are in use, and a call or task that waits for calls keeps its resources; leave "
+                "capacity free with smaller `max_workers` or `cpus` for the outer calls"
             )
         else:
             self._report(f"all hosts are in use; see: mesos-actor why {id_number(self._framework.framework_id)}")

@@ -70,7 +70,8 @@ def parse_trust(where: str, rule: str) -> tuple[Principal, Network]:
 
 
 class Credentials:
-    """Authenticates HTTP requests by the `registered` secrets and by the `trust` rules, of which the first match counts.
+    """Authenticates HTTP requests by the `registered` secrets and by the `trust` rules, of which the first match
+    counts.
 
     With `authorized` None the cluster has no keys: clients on loopback are `anonymous`, and all others are refused.
     `hostnames` are the DNS names of this server. `registered` returns None until the leader has been heard.

@@ -2,8 +2,8 @@
 
 aiohttp alone reads whatever arrives, and drops a client's requests when the client closes. This module adds two rules:
 
-- aiohttp gets the next slice of input only when it has used up the last one. So the input of unauthenticated clients can be paced,
-  and the memory of each connection is known.
+- aiohttp gets the next slice of input only when it has used up the last one. So the input of unauthenticated clients
+  can be paced, and the memory of each connection is known.
 - aiohttp learns that the client has closed only after the requests that had arrived are served. A native driver exits
   without waiting for the response to its TEARDOWN.
 
@@ -33,7 +33,8 @@ MAX_PIPELINED_UNAUTHENTICATED = 3
 REQUEST_TIMEOUT_S = 60.0
 """How long a request may take to arrive, once it has begun."""
 SERVER_NAME = "mesos-actor"
-"""aiohttp always sends a Server header, and its own would tell unauthenticated clients the versions of Python and aiohttp."""
+"""aiohttp always sends a Server header, and its own would tell unauthenticated clients the versions of Python and
+aiohttp."""
 NEVER_S = 1e9
 IDLE_ITERATIONS = 5
 """aiohttp does not tell whether it holds another request. It takes up to three iterations of the loop to start on one,

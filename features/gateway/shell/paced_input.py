@@ -1,8 +1,8 @@
 """Limits the time that reading and parsing the input of unauthenticated clients take from the event loop.
 
 The cost of input depends on its form: a read of one-byte chunks takes a thousand times as long as a plain one. So it
-is parsed in slices and timed. All unauthenticated clients together get at most half of the time, and BURST_S at once. Beyond that,
-their connections are not read, and take turns with what they have received.
+is parsed in slices and timed. All unauthenticated clients together get at most half of the time, and BURST_S at once.
+Beyond that, their connections are not read, and take turns with what they have received.
 """
 
 from __future__ import annotations
@@ -21,13 +21,15 @@ SLICE_BYTES = 4 << 10
 """Parsed without interruption, in less than a millisecond."""
 READ_BYTES = 256 << 10
 SHORT_READ_BYTES = 1 << 10
-"""The size of a read (as in asyncio), and of one for an unauthenticated client that must wait, which bounds its unparsed input."""
+"""The size of a read (as in asyncio), and of one for an unauthenticated client that must wait, which bounds its
+unparsed input."""
 MAX_SLICES_PER_TURN = 16
 """Each slice may resume a connection, and the cost of its next read is known only afterwards."""
 
 
 class InputTurns:
-    """The input time of the unauthenticated clients of one server. `is_unauthenticated` returns whether a connection is such a client."""
+    """The input time of the unauthenticated clients of one server. `is_unauthenticated` returns whether a connection is
+    such a client."""
 
     def __init__(self, is_unauthenticated: Callable[[Any], bool]) -> None:
         self.is_unauthenticated = is_unauthenticated
@@ -139,7 +141,8 @@ class PacedInput(asyncio.BufferedProtocol, ABC):
 
     def _offer_input(self) -> None:
         if self.unparsed and self.wants_input:
-            # The first slice has the credentials. If it waited, newer unauthenticated clients could displace the connection.
+            # The first slice has the credentials. If it waited, newer unauthenticated clients could displace the
+            # connection.
             if self._is_new or self.turns.is_free(self):
                 self.take_turn()
             else:

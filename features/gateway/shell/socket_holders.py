@@ -50,7 +50,8 @@ class SocketHolders:
         self._without_address: dict[ContainerId, int] = {}
         #: The connections that belong to executors.
         self.found: WeakKeyDictionary[HttpConnection, ContainerId] = WeakKeyDictionary()
-        #: Open connections that are not authenticated yet, so at most http_server.MAX_UNAUTHENTICATED; by their `_user_of`.
+        #: Open connections that are not authenticated yet, so at most http_server.MAX_UNAUTHENTICATED; by their
+        #: `_user_of`.
         self._waiting: dict[int, dict[HttpConnection, Callable[[], None]]] = {}
         self._searching: dict[int, asyncio.Task[None]] = {}
 

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from mesos_actor.features.job_client.shell import advice
 from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, questions_of, with_memory
 from mesos_actor.features.jobs.shell.time_limits import with_default_time_limits
-from mesos_actor.features.jobs.specs.front_ends import CRON, SERVICE, FrontEnd
 from mesos_actor.features.jobs.specs.fields import archives_in
+from mesos_actor.features.jobs.specs.front_ends import CRON, SERVICE, FrontEnd
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.jobs.specs.notify import NOTIFY_QUERY
 from mesos_actor.protocol.errors import InvalidInput

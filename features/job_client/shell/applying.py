@@ -31,11 +31,17 @@ UNSUPPORTED_OPTIONS = (
     UnsupportedOption(FileKind.CRON_JOB, "wait", "leave it out, and see its runs with: mesos-actor cron history NAME"),
     UnsupportedOption(FileKind.CRON_JOB, "dry_run", "leave it out: a file with a mistake changes nothing"),
     UnsupportedOption(FileKind.POOL, "wait", "leave it out, and see its hosts with: mesos-actor pool show NAME"),
-    UnsupportedOption(FileKind.POOL, "dry_run", "to try the pool on past jobs, use: mesos-actor what-if --history --pool FILE"),
+    UnsupportedOption(
+        FileKind.POOL, "dry_run", "to try the pool on past jobs, use: mesos-actor what-if --history --pool FILE"
+    ),
     UnsupportedOption(FileKind.POOL, "role", "leave it out: a pool belongs to no role"),
     UnsupportedOption(FileKind.TEAMS, "wait", "leave it out: the teams change at once"),
     UnsupportedOption(FileKind.TEAMS, "role", "leave it out: the file names its roles"),
-    *(UnsupportedOption(kind, "force", "leave it out: it is only for teams") for kind in FileKind if kind is not FileKind.TEAMS),
+    *(
+        UnsupportedOption(kind, "force", "leave it out: it is only for teams")
+        for kind in FileKind
+        if kind is not FileKind.TEAMS
+    ),
 )
 
 
@@ -58,7 +64,9 @@ def apply_file(
     for unsupported in UNSUPPORTED_OPTIONS:
         if unsupported.kind is kind and given[unsupported.parameter]:
             option = "--" + unsupported.parameter.replace("_", "-")
-            raise InvalidInput(f"{option} is not for a {kind.value}, which {source.name} describes; {unsupported.next_step}")
+            raise InvalidInput(
+                f"{option} is not for a {kind.value}, which {source.name} describes; {unsupported.next_step}"
+            )
 
     # A short command's time is that of its imports, so only the code for this kind is loaded.
     match kind:

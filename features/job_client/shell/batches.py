@@ -18,8 +18,8 @@ from mesos_actor.features.job_client.shell.local_files import checked_batch
 from mesos_actor.features.jobs.batch.identity import NewBatch
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
-from mesos_actor.features.jobs.specs.front_ends import BATCH
 from mesos_actor.features.jobs.specs.fields import archives_in
+from mesos_actor.features.jobs.specs.front_ends import BATCH
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError

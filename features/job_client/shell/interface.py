@@ -28,8 +28,8 @@ from mesos_actor.features.jobs.report.record import JobReport
 from mesos_actor.features.jobs.shell.names import find_job, resolve
 from mesos_actor.features.jobs.shell.report import read_report
 from mesos_actor.features.jobs.shell.tasks import JobTarget
-from mesos_actor.features.jobs.specs.front_ends import BATCH
 from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, group_name, program_name
+from mesos_actor.features.jobs.specs.front_ends import BATCH
 from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed, batch_of, check_options, errors_by_option
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError

@@ -553,8 +553,8 @@ class _Fetcher:
         return False
 
     async def _has_content(self, path: Path, part: AttemptOutput, scratch_directory: Path | None) -> bool:
-        """Compare a file with a copy that is made in `scratch_directory`, or else among the temporary files. Raises MesosActorError
-        if it cannot be compared."""
+        """Compare a file with a copy that is made in `scratch_directory`, or else among the temporary files. Raises
+        MesosActorError if it cannot be compared."""
         with _writing(), TemporaryDirectory(prefix=".", dir=scratch_directory) as folder:
             fetched = Path(folder, "fetched")
             await _fetch_file(self._client, part, fetched, Path(folder), self._silent_agents)

@@ -10,8 +10,8 @@ from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.features.job_client.shell.admission import admit
 from mesos_actor.features.job_client.shell.image_pins import ImagePins
 from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
-from mesos_actor.features.jobs.specs.front_ends import FrontEnd
 from mesos_actor.features.jobs.specs.fields import archives_in
+from mesos_actor.features.jobs.specs.front_ends import FrontEnd
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
 from mesos_actor.features.jobs.specs.options import STAND_IN, batch_of, check_options, errors_by_option, with_options
 from mesos_actor.protocol import releases

@@ -88,8 +88,8 @@ def why_blocked(row: Mapping[str, Any]) -> str:
     if update.get("stopped"):
         back = f", or go back with: mesos-actor service rollback {row['name']}" if update["can_go_back"] else ""
         return (
-            f"{version} did not come up, and the update has stopped: {update['stopped']}. {row['running']} instances run; "
-            f"correct the service's file and apply it{back}"
+            f"{version} did not come up, and the update has stopped: {update['stopped']}. {row['running']} "
+            f"instances run; correct the service's file and apply it{back}"
         )
     if request := _awaited_request(row):
         return request
@@ -107,7 +107,9 @@ def why_blocked(row: Mapping[str, Any]) -> str:
         return f"{row['name']}: instance {bound['index']} waits: {bound['waits_for']}; see: mesos-actor volume list"
     if missing := update.get("missing"):
         why = f"mesos-actor why {id_number(row['framework_id'])}"
-        return f"{row['name']}: {missing} of {row['instances']} instances wait for a host that can take them; see: {why}"
+        return (
+            f"{row['name']}: {missing} of {row['instances']} instances wait for a host that can take them; see: {why}"
+        )
     if unready := next((instance for instance in row["copies"] if instance.get("unready")), None):
         return f"{row['name']}: {unready['task_id']} is not ready: {unready['unready']}"
     waiting = [instance for instance in row["copies"] if instance["failures"] and not instance["task_id"]]
@@ -118,10 +120,14 @@ def _failing(row: Mapping[str, Any], instance: Mapping[str, Any]) -> str:
     name = row["name"]
     if refusal := row.get("refusal"):
         return f"{name}: instance {instance['index']} cannot start: {refusal}. Then: mesos-actor service retry {name}"
-    see = f"mesos-actor logs {instance['failed_task_id']}" if instance.get("failed_task_id") else f"mesos-actor show {name}"
+    see = (
+        f"mesos-actor logs {instance['failed_task_id']}"
+        if instance.get("failed_task_id")
+        else f"mesos-actor show {name}"
+    )
     return (
-        f"{name}: instance {instance['index']} has ended {instance['failures']} times in a row; see: {see}. The next attempt comes "
-        f"after a while, or at once with: mesos-actor service retry {name}"
+        f"{name}: instance {instance['index']} has ended {instance['failures']} times in a row; see: {see}. "
+        f"The next attempt comes after a while, or at once with: mesos-actor service retry {name}"
     )
 
 

@@ -119,7 +119,9 @@ def _describe_effect(before: JsonObject, after: JsonObject) -> str:
     if before["removing"]:
         return "; it is no longer being removed"
 
-    has_failed_instances = any(not instance["task_id"] and (instance["failures"] or instance["given_up"]) for instance in before["copies"])
+    has_failed_instances = any(
+        not instance["task_id"] and (instance["failures"] or instance["given_up"]) for instance in before["copies"]
+    )
     if has_failed_instances or before["update"]["stopped"]:
         return "; its failed instances are tried again now"
     return ""

@@ -241,17 +241,27 @@ class BatchGroup:
     def distribute(self, offers: Sequence[Offer], free: Sequence[Resources], waiting: int) -> list[int]:
         """How many of `waiting` instances to launch on each offer, of which `free` is left."""
         fitting_counts = [self._count_fitting(resources, waiting) for resources in free]
-        fitting_counts = [0 if self._is_too_long_for(offer) else count for offer, count in zip(offers, fitting_counts, strict=True)]
-        fitting_counts = [0 if self._volume_refusal(offer) else count for offer, count in zip(offers, fitting_counts, strict=True)]
+        fitting_counts = [
+            0 if self._is_too_long_for(offer) else count for offer, count in zip(offers, fitting_counts, strict=True)
+        ]
+        fitting_counts = [
+            0 if self._volume_refusal(offer) else count for offer, count in zip(offers, fitting_counts, strict=True)
+        ]
         if self.spec.exclusive:
-            fitting_counts = [count if offer.is_whole_host else 0 for offer, count in zip(offers, fitting_counts, strict=True)]
-        if sum(fitting_counts) <= waiting and not self.placement.relations:  # all capacity is needed, so scores do not matter
+            fitting_counts = [
+                count if offer.is_whole_host else 0 for offer, count in zip(offers, fitting_counts, strict=True)
+            ]
+        if (
+            sum(fitting_counts) <= waiting and not self.placement.relations
+        ):  # all capacity is needed, so scores do not matter
             return [0 if self.refusal(offer) else count for offer, count in zip(offers, fitting_counts, strict=True)]
 
         counts = [0] * len(offers)
         order = list(range(len(offers)))
         if self.spec.placement == SPREAD:
-            order.sort(key=lambda at: (fitting_counts[at], at), reverse=True)  # of equal scores, the one with most capacity wins
+            order.sort(
+                key=lambda at: (fitting_counts[at], at), reverse=True
+            )  # of equal scores, the one with most capacity wins
 
         def take(position: int) -> bool:
             at = order[position]

@@ -9,8 +9,8 @@ agent starts it only after that has finished. If it is dropped, it is `waiting` 
 
 An attempt whose host is unreachable is **away**. It stays the instance's attempt, and its record does not change, so
 the host can return with it, or with its end. Meanwhile the instance is also `ready`, and the attempt counts as lost
-only when the next one is launched. A gang is given up when there is capacity for the ranks that are away. If no attempt can
-follow, or other ranks run on in vain, the engine waits only for `Status.patience_ms`.
+only when the next one is launched. A gang is given up when there is capacity for the ranks that are away. If no attempt
+can follow, or other ranks run on in vain, the engine waits only for `Status.patience_ms`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Dormant jobs: a batch that only waits or runs is a record, and gets a scheduler when there is something to do.
 
 Its demand stays in the core. An offer, an instruction, any news of a task, its start time or the end of a job that
-it awaits wakes it. What it waits for follows from its log, so the instance in the registry only saves the next leader from
-starting a scheduler to find out. That leader expects each of the job's tasks from its agent, and wakes the job if the
-agent comes without the task or is given up.
+it awaits wakes it. What it waits for follows from its log, so the instance in the registry only saves the next leader
+from starting a scheduler to find out. That leader expects each of the job's tasks from its agent, and wakes the job if
+the agent comes without the task or is given up.
 """
 
 from __future__ import annotations
@@ -72,7 +72,8 @@ class DormantJobs:
             return
 
         self._processes.add(ctx, framework)
-        # A batch must not lose its turn to the jobs behind it, nor a service the capacity of its instances that are down.
+        # A batch must not lose its turn to the jobs behind it, nor a service the capacity of its instances that are
+        # down.
         if is_batch(job) or job.properties.has_service_instances:
             self._term.offers.await_demand(ctx, framework)
 

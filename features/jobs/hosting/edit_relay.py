@@ -1,4 +1,5 @@
-"""Passes a service's edited templates on to the agent of an instance, and the agent's answer back. Nothing is stored."""
+"""Passes a service's edited templates on to the agent of an instance, and the agent's answer back. Nothing is
+stored."""
 
 from __future__ import annotations
 

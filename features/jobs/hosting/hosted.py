@@ -94,7 +94,9 @@ def _service_progress(service: Service, now_us: int) -> Progress:
     state = service.state
     update = state.progress(now_us)
     missing = state.missing(now_us)
-    has_lost_instances = any(not instance.task_id and instance.room is not None for group in missing for instance in group.instances)
+    has_lost_instances = any(
+        not instance.task_id and instance.room is not None for group in missing for instance in group.instances
+    )
     pending = tuple(
         Pending("", len(instances), version.resources, _texts(version.constraints))
         for version, instances, _ in missing[:MAX_PENDING]
@@ -120,7 +122,9 @@ def _service_progress(service: Service, now_us: int) -> Progress:
     elif state.held_back and not (mount_problem or service.pulls.is_busy):
         faults.append(Fault("held-back", text=_cut(state.held_back)))
     refused = service.refused_versions.paused(now_us)
-    is_refused = any(instance.failures and not instance.task_id and instance.version in refused for instance in state.watched())
+    is_refused = any(
+        instance.failures and not instance.task_id and instance.version in refused for instance in state.watched()
+    )
     if pending and not is_refused:  # more capacity would not help it
         faults.append(Fault("unplaced", sum(group.count for group in pending)))
     faults += _instance_faults(state, refused, now_us)
@@ -159,15 +163,19 @@ def _instance_faults(state: ServiceState, refused: Container[int], now_us: int) 
     if given_up:
         yield Fault("given-up", len(given_up), text=_cut(given_up[0].given_up))
 
-    down = [instance for instance in slots if not instance.given_up and not state.is_healthy(instance.running_since_us, now_us)]
+    down = [
+        instance
+        for instance in slots
+        if not instance.given_up and not state.is_healthy(instance.running_since_us, now_us)
+    ]
     failing = [instance for instance in down if state.failures(instance, now_us) >= MIN_REPEATED_FAILURES]
     failing = failing or [instance for instance in down if instance.failures and instance.version in refused]
     if failing:
         text = ""
         if any(instance.room is not None and instance.room.is_given_up for instance in failing):
             text = (
-                "after ten minutes of failures, the instance has given up its capacity, and now waits its turn like a new "
-                "service"
+                "after ten minutes of failures, the instance has given up its capacity, and now waits its "
+                "turn like a new service"
             )
         yield Fault("failing", len(failing), failing[0].failed_task or state.last_task_id(failing[0]), text)
     elif state.members and state.crashes.is_frequent(state.version, now_us):

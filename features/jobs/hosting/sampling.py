@@ -77,7 +77,9 @@ class Sampling:
         for container_id, task in awaited.items():
             agent = self._cluster.agents[task.agent_id]
             if agent.connected:
-                sample_request = SampleTask(self._tables.term.number, service_id, current.number, container_id, request.gauge)
+                sample_request = SampleTask(
+                    self._tables.term.number, service_id, current.number, container_id, request.gauge
+                )
                 ctx.send(agent.address, sample_request)
 
     def _find_tasks(self, service: FrameworkEntry, request: SampleJob) -> list[TaskEntry]:

@@ -5,7 +5,8 @@
 - It goes down to the most that any reading has needed within `down_after`.
 - A reading that lacks some tasks is a lower bound: it can add instances, but remove none.
 - A time without complete readings counts as if all instances had been needed. So a restart needs no stored window.
-- A service that has filled all capacity could never be updated. It has one instance fewer than fit, until the update is over.
+- A service that has filled all capacity could never be updated. It has one instance fewer than fit, until the update is
+  over.
 - A service whose successor is preempted holds more than its share, and gives up an instance.
   At its minimum the service cannot do that, so its next successor does not yield (desired.py: `firm_tasks`).
 - Capacity for an update is freed even if the reading has failed, since the update may be what mends the metric.
@@ -142,7 +143,8 @@ class Autoscaler:
         self._empty_at_ceiling = len(state.empty_slots(now_us))
 
     def _is_update_running(self) -> bool:
-        """An update lasts until all wanted instances are healthy, so wanting more than fit would make a good one fail."""
+        """An update lasts until all wanted instances are healthy, so wanting more than fit would make a good one
+        fail."""
         state = self._state
         awaits_last_instances = state.is_updating and state.former is not None
         return (bool(state.behind) or awaits_last_instances) and not state.trial.stopped

@@ -1,8 +1,8 @@
 """What a service asks of the master: offers for its missing instances, and the capacity of those that are down. Pure.
 
-An instance that has run owns its capacity (instances.py: `OwnRoom`), and its next task is a **replacement**, which goes before the
-queue. So does the successor of a running instance. A new or added instance waits its turn. A service that scales by itself has
-these rights only for its minimum, since its further instances take what capacity there is.
+An instance that has run owns its capacity (instances.py: `OwnRoom`), and its next task is a **replacement**, which goes
+before the queue. So does the successor of a running instance. A new or added instance waits its turn. A service that
+scales by itself has these rights only for its minimum, since its further instances take what capacity there is.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint, Operator, parse_constraint
 from mesos_actor.features.jobs.scoring import EXTRA_CANDIDATES
-from mesos_actor.features.jobs.service.instances import Copy
 from mesos_actor.features.jobs.service.drain import MovableService
+from mesos_actor.features.jobs.service.instances import Copy
 from mesos_actor.features.jobs.service.state import Missing
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.protocol.ids import AgentId, Role, TaskId
@@ -30,8 +30,8 @@ MAX_IGNORED_TASKS = 100
 
 
 class ServiceDemands:
-    """The demands and kept capacity of one moment. `homes` are the agents of the instances' volumes, and `mount_homes` those
-    of the volumes in `mounts`."""
+    """The demands and kept capacity of one moment. `homes` are the agents of the instances' volumes, and `mount_homes`
+    those of the volumes in `mounts`."""
 
     def __init__(self, state: MovableService, homes: Mapping[int, AgentId], mount_homes: Mapping[str, AgentId]) -> None:
         self._state = state
@@ -44,16 +44,28 @@ class ServiceDemands:
         """The slots without a task that are owed their next one."""
         state = self._state
         empty = [instance for instance in self._watched if not instance.task_id]
-        owed = [instance for instance in empty if instance.room is not None and not (instance.room.is_given_up or instance.given_up)]
-        owed = [instance for instance in owed if not instance.lost_volumes]  # the job that restores them may need the capacity
+        owed = [
+            instance
+            for instance in empty
+            if instance.room is not None and not (instance.room.is_given_up or instance.given_up)
+        ]
+        owed = [
+            instance for instance in owed if not instance.lost_volumes
+        ]  # the job that restores them may need the capacity
 
-        emptied_for_update = [instance for instance in owed if instance.successor is not None and instance.successor.is_alone]
+        emptied_for_update = [
+            instance for instance in owed if instance.successor is not None and instance.successor.is_alone
+        ]
         owed = [instance for instance in owed if instance.successor is None or not instance.successor.is_alone]
         if state.spec.scale is not None:
             occupied = len(state.members) - len(empty) + len(emptied_for_update)
             owed = owed[: max(0, state.firm_slots - occupied)]
 
-        waiting = [instance for instance in emptied_for_update if instance.successor is not None and not instance.successor.task_id]
+        waiting = [
+            instance
+            for instance in emptied_for_update
+            if instance.successor is not None and not instance.successor.task_id
+        ]
         return {instance.index: instance for instance in (*waiting, *owed)}
 
     def kept_capacity(self, missing: Sequence[Missing]) -> list[KeptRoom]:
@@ -61,8 +73,14 @@ class ServiceDemands:
         state = self._state
         moving = []
         if state.draining:  # an instance that has found capacity elsewhere keeps that capacity while it stops
-            stopping = (instance for instance in state.slots() if instance.agent_id in state.draining and instance.room is not None)
-            moving = [instance for instance in stopping if instance.task_id == state.task_with_capacity or instance.ending]
+            stopping = (
+                instance
+                for instance in state.slots()
+                if instance.agent_id in state.draining and instance.room is not None
+            )
+            moving = [
+                instance for instance in stopping if instance.task_id == state.task_with_capacity or instance.ending
+            ]
 
         due = {instance.index for group in missing for instance in group.instances if not instance.task_id}
         capacities = []
@@ -78,7 +96,8 @@ class ServiceDemands:
         return [*capacities, *self._capacity_for_rollback()]
 
     def _capacity_for_rollback(self) -> Iterator[KeptRoom]:
-        """While a stop-first update to a smaller version may still fail, the rest of each instance's old capacity is kept."""
+        """While a stop-first update to a smaller version may still fail, the rest of each instance's old capacity is
+        kept."""
         state = self._state
         if not state.is_updating or state.replaces_first():
             return
@@ -115,7 +134,8 @@ class ServiceDemands:
         return sorted(found, key=lambda pair: not pair[0].is_replacement)
 
     def _is_replacement(self, instance: Copy) -> bool:
-        # Until the service has become smaller, it would only lose the capacity again before the next successor is healthy.
+        # Until the service has become smaller, it would only lose the capacity again before the next successor is
+        # healthy.
         was_preempted = instance.successor is not None and instance.successor.was_preempted
         if was_preempted and self._state.can_give_up_instance and self._state.are_further_instances_spare:
             return False
@@ -155,7 +175,9 @@ class ServiceDemands:
                 constraints += (parse_constraint(f"agent=={home}"),)
             yield self._with_peers(demand, version, instances, self._absent_peers(unnamed_homes)), constraints
 
-    def _with_peers(self, demand: Demand, version: Version, instances: list[Copy], absent: tuple[AgentId, ...]) -> Demand:
+    def _with_peers(
+        self, demand: Demand, version: Version, instances: list[Copy], absent: tuple[AgentId, ...]
+    ) -> Demand:
         """Tell the master which running tasks and `absent` instances count for relations, as in `InstanceCounts`.
 
         The master may count fewer tasks than the scheduler does, and then offers a host in vain. It must never keep a
@@ -170,7 +192,9 @@ class ServiceDemands:
         if not relations or has_other_constraints:
             return demand
 
-        replaced = [instance.task_id for instance in self._watched if instance.task_id and instance.successor is not None]
+        replaced = [
+            instance.task_id for instance in self._watched if instance.task_id and instance.successor is not None
+        ]
         replaced += [instance.task_id for instance in instances if instance.task_id]
         ignored: dict[TaskId, None] = dict.fromkeys([*replaced, *state.moving, *state.leaving])
 
@@ -182,7 +206,8 @@ class ServiceDemands:
         return replace(demand, group=state.spec.name, ignored_tasks=tuple(ignored), absent_peers=absent)
 
     def _absent_peers(self, excluded: Container[AgentId | None]) -> tuple[AgentId, ...]:
-        """The agents of the volumes whose instances have no task, one for each instance, except the `excluded` agents."""
+        """The agents of the volumes whose instances have no task, one for each instance, except the `excluded`
+        agents."""
         members = self._state.members
         down = (instance.index for instance in self._watched if not instance.task_id and instance.index in members)
         homes = (self._homes[index] for index in down if index in self._homes)

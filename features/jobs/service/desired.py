@@ -101,13 +101,13 @@ class DesiredService(ServiceInstances):
     def _check_minimum(self, spec: ServiceSpec) -> None:
         if spec.update.order == STOP_FIRST and 0 < spec.instances == spec.minimum <= self.ready:
             raise InvalidInput(
-                f"min_instances: all {spec.instances} instances must stay ready, but with {STOP_FIRST} an instance stops "
-                "before it is replaced; lower min_instances"
+                f"min_instances: all {spec.instances} instances must stay ready, but with {STOP_FIRST} an "
+                "instance stops before it is replaced; lower min_instances"
             )
 
     def apply(self, spec: ServiceSpec) -> bool:
-        """Make `spec` the desired state, and retry waiting and abandoned instances at once. Returns True if running instances
-        must be replaced; service-level changes replace none. Raises InvalidInput."""
+        """Make `spec` the desired state, and retry waiting and abandoned instances at once. Returns True if running
+        instances must be replaced; service-level changes replace none. Raises InvalidInput."""
         asked = self.version_of(spec)
         before = self.version
         self.removing = False
@@ -135,7 +135,9 @@ class DesiredService(ServiceInstances):
                 self._persist(instance)
 
         trial.ready_before = self.ready
-        unwell = (instance for instance in self.watched() if instance.version == version.number and not is_ready(instance))
+        unwell = (
+            instance for instance in self.watched() if instance.version == version.number and not is_ready(instance)
+        )
         trial.excused = tuple(instance.index for instance in islice(unwell, MAX_EXCUSED))
         if fallback is None:
             trial.needs_promotion = False  # there is no working version for canaries to protect
@@ -273,7 +275,8 @@ class DesiredService(ServiceInstances):
 
     @property
     def firm_slots(self) -> int:
-        """How many slots keep their capacity. A stop-first update needs an instance beyond `min_instances`, to stop any."""
+        """How many slots keep their capacity. A stop-first update needs an instance beyond `min_instances`, to stop
+        any."""
         if self.behind and not self.trial.stopped and not self.replaces_first():
             return self.fewest_for_update
         return self.spec.firm_instances
@@ -310,11 +313,15 @@ class DesiredService(ServiceInstances):
         """Stop the instance `SERVICE.INDEX`, or that with this task, and have one fewer. Raises InvalidInput."""
         self._refuse_every_host()
         spec = self.spec
-        instance = next((instance for instance in self.slots() if name in (instance.task_id, f"{spec.name}.{instance.index}")), None)
+        instance = next(
+            (instance for instance in self.slots() if name in (instance.task_id, f"{spec.name}.{instance.index}")), None
+        )
         if instance is None or not name:
             raise InvalidInput(f"{spec.name} has no instance {name!r}; see: mesos-actor show {spec.name}")
         if spec.scale is not None and spec.instances <= spec.scale.min:
-            raise InvalidInput(f"{spec.name} is at its scale.min; to replace the instance, use: mesos-actor kill {name}")
+            raise InvalidInput(
+                f"{spec.name} is at its scale.min; to replace the instance, use: mesos-actor kill {name}"
+            )
 
         highest = max(self.members)
         if (spec.volumes or spec.scale_down != SPREAD) and instance.index != highest:
@@ -367,13 +374,17 @@ class DesiredService(ServiceInstances):
         slots = self.slots()
         if spec.every_host:
             # One instance on each host that should have one comes before all others.
-            first_on_host = {instance.agent_id: instance.index for instance in reversed(slots) if instance.agent_id in self.hosts}
+            first_on_host = {
+                instance.agent_id: instance.index for instance in reversed(slots) if instance.agent_id in self.hosts
+            }
             slots.sort(key=lambda instance: instance.agent_id in self.draining)
             slots = [instance for instance in slots if instance.away is None]
             slots.sort(key=lambda instance: first_on_host.get(instance.agent_id) != instance.index)
         elif spec.instances < len(slots) and self._may_choose_instances(spec):
             unready = [instance for instance in slots if not is_ready(instance)]
-            unready.sort(key=lambda instance: not instance.task_id)  # an instance that is starting is worth more than an empty slot
+            unready.sort(
+                key=lambda instance: not instance.task_id
+            )  # an instance that is starting is worth more than an empty slot
             slots = [*self._busiest_first(filter(is_ready, slots)), *unready]
         return slots[: spec.instances]
 
@@ -381,7 +392,8 @@ class DesiredService(ServiceInstances):
         return spec.scale_down == SPREAD and not spec.volumes and (spec.placement == SPREAD or bool(self.loads))
 
     def _busiest_first(self, instances: Iterable[Copy]) -> list[Copy]:
-        """An instance whose load is not known may be busy. Instances with equal loads are spread, and with GROUP_BY all are."""
+        """An instance whose load is not known may be busy. Instances with equal loads are spread, and with GROUP_BY all
+        are."""
 
         def idleness(instance: Copy) -> float:
             return -self.loads.get(instance.task_id, math.inf)

@@ -5,7 +5,8 @@ empty one, with the same version, so a drain is independent of updates. The pred
 healthy. (Kubernetes: PodDisruptionBudget; Nomad: migrate)
 
 With `stop-first`, an instance is stopped only when an offer has shown that it has somewhere to go, or at the deadline.
-With `every_host`, nothing moves: an agent counts as draining once its other tasks have ended, and its instance then stops.
+With `every_host`, nothing moves: an agent counts as draining once its other tasks have ended, and its instance then
+stops.
 """
 
 from __future__ import annotations
@@ -33,7 +34,11 @@ class MovableService(ServiceState):
         #: The `stop-first` task for which an offer had free capacity.
         self.task_with_capacity = TaskId("")
         #: a predecessor's task -> the predecessor
-        self.moving = {instance.predecessor.task_id: instance.predecessor for instance in self.instances.values() if instance.predecessor}
+        self.moving = {
+            instance.predecessor.task_id: instance.predecessor
+            for instance in self.instances.values()
+            if instance.predecessor
+        }
 
     @property
     def finished(self) -> bool:
@@ -50,7 +55,9 @@ class MovableService(ServiceState):
         if not self.draining or self.spec.every_host:
             return []
 
-        holders = [instance if instance.task_id else instance.predecessor for instance in self.slots() if not instance.ending]
+        holders = [
+            instance if instance.task_id else instance.predecessor for instance in self.slots() if not instance.ending
+        ]
         return [holder for holder in holders if holder is not None and holder.agent_id in self.draining]
 
     def count_excused(self) -> int:
@@ -66,7 +73,9 @@ class MovableService(ServiceState):
             return []
 
         seekers = [
-            instance for instance in self.stranded() if instance.task_id in self.by_task and not self.draining[instance.agent_id]
+            instance
+            for instance in self.stranded()
+            if instance.task_id in self.by_task and not self.draining[instance.agent_id]
         ]
         if not seekers or any(instance.task_id == self.task_with_capacity for instance in seekers):
             return []
@@ -93,7 +102,8 @@ class MovableService(ServiceState):
             self._stop_above_minimum(now_us)
 
     def _leave_drained_hosts(self) -> None:
-        """Give up the slots on these hosts, and stop their instances. A slot may remain for a host that lacks its instance."""
+        """Give up the slots on these hosts, and stop their instances. A slot may remain for a host that lacks its
+        instance."""
         if not self.hosts.isdisjoint(self.draining):
             self.cover({agent_id: agent_id not in self.closed_hosts for agent_id in self.hosts})
 
@@ -154,7 +164,9 @@ class MovableService(ServiceState):
         return self._is_down(instance) or self.may_stop(VoluntaryStop(instance.task_id, self.spec.drain_minimum))
 
     def _must_go(self, instance: Copy) -> bool:
-        return instance.agent_id in self.draining and (self.draining[instance.agent_id] or instance.task_id == self.task_with_capacity)
+        return instance.agent_id in self.draining and (
+            self.draining[instance.agent_id] or instance.task_id == self.task_with_capacity
+        )
 
     def _kill_predecessor(self, predecessor: Copy) -> None:
         self._forget_predecessor(predecessor)
@@ -169,7 +181,9 @@ class MovableService(ServiceState):
         times = [super().next_wake_us(now_us)]
         if self.draining or self.moving:
             times += (predecessor.not_before_us for predecessor in self.moving.values())
-            times += (instance.running_since_us + self.healthy_us for instance in (*self.slots(), *self.moving.values()))
+            times += (
+                instance.running_since_us + self.healthy_us for instance in (*self.slots(), *self.moving.values())
+            )
         return min((time for time in times if time > now_us), default=0)
 
     def apply_status(self, status: Status, now_us: int) -> bool:

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from mesos_actor.actors.constraints import Constraint, first_unmet, parse_constraint
 from mesos_actor.features.jobs.placement import fill
-from mesos_actor.features.jobs.service.instances import Copy, Growth
 from mesos_actor.features.jobs.service.demands import MAX_DEMAND_HOMES
+from mesos_actor.features.jobs.service.instances import Copy, Growth
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.values import Demand, Offer
@@ -34,7 +34,8 @@ class _Need(NamedTuple):
 
 
 class GrowingInstances:
-    """The instances that the update would stop next, and for whose new version no free capacity has been offered yet."""
+    """The instances that the update would stop next, and for whose new version no free capacity has been offered
+    yet."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state
@@ -47,7 +48,8 @@ class GrowingInstances:
         self._needs = []
 
     def require_for(self, instance: Copy) -> str:
-        """Ask for the capacity that the instance lacks for the new version. Returns what is awaited; empty if nothing is."""
+        """Ask for the capacity that the instance lacks for the new version. Returns what is awaited; empty if nothing
+        is."""
         state = self._state
         if not state.spec.uses_volumes or state.growth_of(instance) is not None:
             return ""

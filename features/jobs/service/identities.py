@@ -1,8 +1,8 @@
 """The stable identities of the instances with volumes: an instance's number, host and ports outlive its tasks. Pure.
 
-A store's members write each other's addresses to their disks. So an instance that has run waits for its own ports instead of
-taking others. An identity is persisted before the launch that uses it. The leader lists the identities as `N.NAME` and
-`all.NAME`, and keeps their ports from other jobs.
+A store's members write each other's addresses to their disks. So an instance that has run waits for its own ports
+instead of taking others. An identity is persisted before the launch that uses it. The leader lists the identities as
+`N.NAME` and `all.NAME`, and keeps their ports from other jobs.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ _KEY = "identity/"
 
 
 class InstanceIdentities:
-    """An identity stays until its instance is placed elsewhere, so that the peers can restart while its host is gone."""
+    """An identity stays until its instance is placed elsewhere, so that the peers can restart while its host is
+    gone."""
 
     def __init__(self, state: ServiceState, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None]):
         self._state = state
@@ -44,7 +45,8 @@ class InstanceIdentities:
         return Identities(members, scaled_away, is_complete=len(members) == len(state.members) or not is_new)
 
     def choose_ports(self, index: int, spec: ServiceSpec, agent_id: AgentId, free: Resources) -> tuple[int, ...]:
-        """Return the values of PORT0, PORT1, ... for the instance's next task. Raises InvalidInput if `free` lacks some."""
+        """Return the values of PORT0, PORT1, ... for the instance's next task. Raises InvalidInput if `free` lacks
+        some."""
         own = self._identity_on(agent_id, index)
         neighbours = (other for other in self._identities.values() if other.agent_id == agent_id and other is not own)
         available = set(port_numbers(free)).difference(*(other.port_numbers() for other in neighbours))

@@ -193,7 +193,9 @@ def holder_of(instance: Copy, task_id: TaskId) -> Copy | Successor:
 
 
 def _serves(instance: Copy) -> bool:
-    return is_ready(instance) or any(holder and holder.running_since_us for holder in (instance.successor, instance.predecessor))
+    return is_ready(instance) or any(
+        holder and holder.running_since_us for holder in (instance.successor, instance.predecessor)
+    )
 
 
 def _uptime_us(instance: Copy, now_us: int) -> int:
@@ -621,7 +623,9 @@ class ServiceInstances:
         capacity = instance.room or OwnRoom()
         capacity.was_drained = holder.agent_id in self.draining or status.killed_by == DRAIN
         if capacity.was_drained or status.killed_by == PREEMPTION:
-            if capacity.agent_id == holder.agent_id:  # on another host, it is the capacity to which the instance is moving
+            if (
+                capacity.agent_id == holder.agent_id
+            ):  # on another host, it is the capacity to which the instance is moving
                 capacity.agent_id = AgentId("")
         else:
             capacity.agent_id = holder.agent_id
@@ -651,7 +655,9 @@ class ServiceInstances:
                 self.crashes.add(Crash(now_us, instance.task_id, instance.version))
                 self.changed["crashes"] = _encoder.encode(self.crashes)
         elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volumes):
-            instance.not_before_us = now_us + self.backoff_us  # with a volume, it has only the agent that has dropped it
+            instance.not_before_us = (
+                now_us + self.backoff_us
+            )  # with a volume, it has only the agent that has dropped it
 
         self._count_lost_host(instance, status, now_us)
         if status.state is TaskState.UNREACHABLE and not instance.ending:

@@ -1,7 +1,7 @@
 """Finds the hosts of the volumes in a service's `mounts`. Pure.
 
-Nothing is stored, and the scheduler keeps asking. So the instances wait for a volume that does not exist yet, and follow
-one that is moved or restored to another host.
+Nothing is stored, and the scheduler keeps asking. So the instances wait for a volume that does not exist yet, and
+follow one that is moved or restored to another host.
 """
 
 from __future__ import annotations

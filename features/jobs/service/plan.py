@@ -1,7 +1,7 @@
 """Distributes a service's missing instances over offers. Pure.
 
-A successor ignores the task that it replaces, so a service with one instance on every host can still be updated. Tasks of
-a version with other constraints are ignored too, so an update can always reach the new constraints.
+A successor ignores the task that it replaces, so a service with one instance on every host can still be updated. Tasks
+of a version with other constraints are ignored too, so an update can always reach the new constraints.
 """
 
 from __future__ import annotations
@@ -144,7 +144,9 @@ class ServicePlan:
         counts.refresh()
         for group in missing:
             self._plan(group, counts.of(group.version))
-            counts.state.uncounted.update(instance.index for instance in group.instances)  # what is planned may not be launched
+            counts.state.uncounted.update(
+                instance.index for instance in group.instances
+            )  # what is planned may not be launched
 
     def _reserve_in_offer(self, placement: Placement, reserve: Callable[[int], bool], position: int) -> bool:
         if 0 < self._max_per_agent <= placement.count_on(self._offers[position].agent_id):
@@ -181,8 +183,9 @@ class ServicePlan:
         return False
 
     def _match(self, instances: list[Copy], positions: list[int]) -> list[tuple[Copy, int]]:
-        """Give each of the chosen offers to an instance, if possible to one whose capacity is on that host. If another instance took
-        that capacity, the master would free the other's capacity for the queue, and keep one that is in use."""
+        """Give each of the chosen offers to an instance, if possible to one whose capacity is on that host. If another
+        instance took that capacity, the master would free the other's capacity for the queue, and keep one that is in
+        use."""
         owners: dict[AgentId, list[Copy]] = {}
         for instance in reversed(instances):
             if instance.room is not None:

@@ -1,7 +1,7 @@
 """The small idle task in which a service that may have no instance runs the command of its table `scale`. Pure.
 
-It has the instances' user, image, files, variables and secrets, and counts towards the same quota. Its id is like that of
-a sidecar, so it is no endpoint, and `logs` and `exec` pass it over.
+It has the instances' user, image, files, variables and secrets, and counts towards the same quota. Its id is like that
+of a sidecar, so it is no endpoint, and `logs` and `exec` pass it over.
 """
 
 from __future__ import annotations
@@ -61,7 +61,9 @@ def _idle_spec(spec: ServiceSpec) -> ServiceSpec:
 class ProbeTask:
     """Keeps one task of the desired version, as long as the service needs it."""
 
-    def __init__(self, state: ServiceInstances, kept: Mapping[str, bytes], persist: Callable[[str, bytes], None]) -> None:
+    def __init__(
+        self, state: ServiceInstances, kept: Mapping[str, bytes], persist: Callable[[str, bytes], None]
+    ) -> None:
         self._state = state
         self._persist = persist
         self._record = _Record()

@@ -1,7 +1,8 @@
 """Takes back the instances with which an unreachable host returns. Pure.
 
-When a host becomes unreachable, its instances leave their slots, and the slots ask for capacity elsewhere. But each slot keeps
-its last task as `away` until another has started. If the host returns before that, the task is the slot's own again.
+When a host becomes unreachable, its instances leave their slots, and the slots ask for capacity elsewhere. But each
+slot keeps its last task as `away` until another has started. If the host returns before that, the task is the slot's
+own again.
 """
 
 from __future__ import annotations
@@ -9,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mesos_actor.features.jobs.lost_hosts import without_host
-from mesos_actor.features.jobs.service.instances import Copy, Successor, holder_of, move_task
 from mesos_actor.features.jobs.service.drain import MovableService
+from mesos_actor.features.jobs.service.instances import Copy, Successor, holder_of, move_task
 from mesos_actor.features.jobs.service.state import part_of
 from mesos_actor.features.jobs.service.version import MAIN
 from mesos_actor.protocol.ids import AgentId, TaskId

@@ -17,12 +17,12 @@ from mesos_actor.actors.constraints import with_constraints
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S
 from mesos_actor.features.jobs.placement import HostPorts
 from mesos_actor.features.jobs.service.autoscaler import Autoscaler, Reading
-from mesos_actor.features.jobs.service.instances import Copy, is_over
 from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.desired import differences
 from mesos_actor.features.jobs.service.growth import GrowingInstances
 from mesos_actor.features.jobs.service.hosts import MatchingHosts
 from mesos_actor.features.jobs.service.image_pulls import POLL_US, PULL, ImagePulls
+from mesos_actor.features.jobs.service.instances import Copy, is_over
 from mesos_actor.features.jobs.service.mounts import QUERY, ServiceMounts
 from mesos_actor.features.jobs.service.plan import InstanceCounts, ServicePlan, SpreadWait
 from mesos_actor.features.jobs.service.probe_task import ProbeTask
@@ -103,7 +103,8 @@ class Service(BuiltInFramework):
         self._declining_since_us = 0
         #: Whether an offer was declined for longer than usual since offers were last revived.
         self._has_long_refusals = False
-        #: None: declare it again, because the master keeps the capacity of an ended task until it hears the declaration.
+        #: None: declare it again, because the master keeps the capacity of an ended task until it hears the
+        #: declaration.
         self._declared_capacities: list[KeptRoom] | None = []
         self._declared_identities: Identities | None = None
         #: The `_spec_labels` that the master was told last.
@@ -201,7 +202,8 @@ class Service(BuiltInFramework):
             self._proceed()
 
     def _cover(self, hosts: dict[AgentId, bool]) -> None:
-        """Have an instance on each of these hosts. One that has returned unheard gets none until its old instance is known."""
+        """Have an instance on each of these hosts. One that has returned unheard gets none until its old instance is
+        known."""
         returned = {holder.task_id: holder.agent_id for holder in self.state.away() if holder.agent_id in hosts}
         if returned:
             self.reconcile(returned)
@@ -233,7 +235,9 @@ class Service(BuiltInFramework):
         if result.ok:
             reading = msgspec.msgpack.decode(result.data, type=Reading)
         elif self.probe_task.is_needed and not self.probe_task.launched():
-            reading = Reading(None, self.probe_task.failure or "no host has capacity for the task that runs the command")
+            reading = Reading(
+                None, self.probe_task.failure or "no host has capacity for the task that runs the command"
+            )
         else:
             reading = Reading(None, result.text)
         self.autoscaler.apply_reading(table, reading, self._now_us())
@@ -345,7 +349,9 @@ class Service(BuiltInFramework):
         """Why a missing instance or an update waits for a volume in `mounts`; empty if none does."""
         state = self.state
         obstacles = [
-            self._mount_obstacle(instance, state.version_for(instance)) for instance in state.watched() if not instance.task_id
+            self._mount_obstacle(instance, state.version_for(instance))
+            for instance in state.watched()
+            if not instance.task_id
         ]
         obstacles += (self._mount_obstacle(instance, state.wanted) for instance in islice(state.outdated(), 1))
         return next(filter(None, obstacles), "")
@@ -439,7 +445,8 @@ class Service(BuiltInFramework):
             self.refused_versions.note(self.state.version, status, self.state.trial.failures, self._now_us())
 
     def _apply_return(self, instance: Copy, status: Status) -> None:
-        """Take back an instance that was away, unless another instance has been put where this one breaks a distance."""
+        """Take back an instance that was away, unless another instance has been put where this one breaks a
+        distance."""
         is_welcome = self.counts.is_far_enough(instance, status.agent_id)
         self.state.apply_return(instance, status, is_welcome)
         if self.state.spec.every_host and status.state is not TaskState.UNREACHABLE:
@@ -570,7 +577,9 @@ class Service(BuiltInFramework):
         version = state.version_of(spec)
         staying = {instance.index for instance in state.staying(spec)}
         occupied = [instance for instance in state.slots() if instance.task_id]
-        outdated = [instance for instance in occupied if instance.index in staying and instance.version != version.number]
+        outdated = [
+            instance for instance in occupied if instance.index in staying and instance.version != version.number
+        ]
         return {
             "version": version.number,
             "changes": differences(state.spec, spec),

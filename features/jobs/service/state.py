@@ -1,12 +1,12 @@
 """The state of one service: the desired state, and the rolling update that reaches it. Pure.
 
-A new version takes over slot by slot. An outdated slot gets a successor, a second task for the same instance; once that is
-healthy, the old task is killed. (With `update.order = "stop-first"`, the old task ends before the successor is
+A new version takes over slot by slot. An outdated slot gets a successor, a second task for the same instance; once that
+is healthy, the old task is killed. (With `update.order = "stop-first"`, the old task ends before the successor is
 launched.) Until then, a slot that loses its task is refilled with its old version. A canary is a successor that waits
 for promotion.
 
-Every task of the new version is judged until the rollout ends. While one of them is unwell, no ready instance is stopped.
-If they fail too often, or the deadline passes without progress, the service returns to its last good version.
+Every task of the new version is judged until the rollout ends. While one of them is unwell, no ready instance is
+stopped. If they fail too often, or the deadline passes without progress, the service returns to its last good version.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from mesos_actor.features.jobs.service.desired import FAILED, GOOD, DesiredService
 from mesos_actor.features.jobs.service.instances import (
     Copy,
     Kills,
@@ -29,7 +30,6 @@ from mesos_actor.features.jobs.service.instances import (
     is_ready,
     is_refused,
 )
-from mesos_actor.features.jobs.service.desired import FAILED, GOOD, DesiredService
 from mesos_actor.features.jobs.service.refusals import PAUSE_US
 from mesos_actor.features.jobs.service.version import MAIN, Version
 from mesos_actor.features.jobs.specs.services import ServiceSpec
@@ -67,7 +67,8 @@ class ServiceState(DesiredService):
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
-        #: Tasks without news since the leader was lost. Until it comes, no ready instance is replaced and no rollout ends.
+        #: Tasks without news since the leader was lost. Until it comes, no ready instance is replaced and no rollout
+        #: ends.
         self.unconfirmed: set[TaskId] = set()
         #: A task of the new version that was healthy and is unready -> since when.
         self.relapsed: dict[TaskId, int] = {}
@@ -156,7 +157,8 @@ class ServiceState(DesiredService):
     # -- what to do now ---------------------------------------------------------------------------------------------
 
     def advance(self, now_us: int) -> Kills:
-        """Advance the replacement of instances by one step. Returns the replaced and surplus tasks to kill, each once."""
+        """Advance the replacement of instances by one step. Returns the replaced and surplus tasks to kill, each
+        once."""
         self.now_us = now_us
         self._step(now_us)
         kills = self._kills
@@ -201,7 +203,9 @@ class ServiceState(DesiredService):
         elif not self.is_healthy(successor.running_since_us, now_us):
             if successor.is_alone and not self.unconfirmed and self._may_replace(instance):
                 self._kill_task(instance)  # again, after a restart of the scheduler
-        elif not instance.task_id or (not self._is_held and not self.trial.stopped and self._may_swap(instance, now_us)):
+        elif not instance.task_id or (
+            not self._is_held and not self.trial.stopped and self._may_swap(instance, now_us)
+        ):
             self._take_over(instance, successor)
             self.trial.failures = self.trial.not_before_us = 0
             self._persist_trial()
@@ -214,7 +218,9 @@ class ServiceState(DesiredService):
     def _may_replace(self, instance: Copy) -> bool:
         """Whether the leader lets an update stop the slot's task. One that serves nobody needs no permit."""
         restarts_in_place = self.spec.uses_volumes and not self.replaces_first()
-        return self._is_down(instance) or self.may_stop(VoluntaryStop(instance.task_id, self.spec.minimum, restarts_in_place))
+        return self._is_down(instance) or self.may_stop(
+            VoluntaryStop(instance.task_id, self.spec.minimum, restarts_in_place)
+        )
 
     def _is_down(self, instance: Copy) -> bool:
         is_in_doubt = bool(self.spec.volumes) and instance.task_id in self.unconfirmed
@@ -292,7 +298,9 @@ class ServiceState(DesiredService):
         if self.spec.scale is None:
             return False
         empty = [instance for instance in self.watched() if not instance.task_id]
-        emptied = sum(bool(instance.successor and instance.room and not instance.room.is_given_up) for instance in empty)
+        emptied = sum(
+            bool(instance.successor and instance.room and not instance.room.is_given_up) for instance in empty
+        )
         return len(self.members) - len(empty) + emptied >= self.firm_slots
 
     def _begin_edit(self, instance: Copy) -> None:
@@ -343,8 +351,9 @@ class ServiceState(DesiredService):
         return instance.successor is None and not is_stuck
 
     def _kill_surplus(self, now_us: int) -> None:
-        """Kill the instances beyond the desired number. During an update they stay until it is done. One healthy surplus
-        instance also stays for each slot without a healthy task, so that scaling down does not lose the working instances."""
+        """Kill the instances beyond the desired number. During an update they stay until it is done. One healthy
+        surplus instance also stays for each slot without a healthy task, so that scaling down does not lose the working
+        instances."""
         retained = 0
         if self.replaces_first() and self.is_updating:
             retained = max(0, self.kept_instances - len(self.members))
@@ -404,7 +413,9 @@ class ServiceState(DesiredService):
         """Whether the task, or the main task of this sidecar, runs the wanted version."""
         main_id, _ = part_of(task_id)
         instance = self.by_task.get(main_id)
-        return instance is not None and (holder_of(instance, main_id) is instance.successor or not self.is_behind(instance))
+        return instance is not None and (
+            holder_of(instance, main_id) is instance.successor or not self.is_behind(instance)
+        )
 
     def await_fetch(self, now_us: int) -> None:
         """Begin the rollout's deadline again, because an image or a file of the new version is arriving."""
@@ -430,7 +441,9 @@ class ServiceState(DesiredService):
             self.fail_rollout(f"{task_id} did not run {limit}")
         elif healthy >= max(1, self.trial.ready_before) and not has_outdated_tasks:
             self._complete_rollout()  # the instances that find no free capacity had none before either
-        elif edited := next((instance for instance in self.outdated() if instance.task_id == instance.edited_task != ""), None):
+        elif edited := next(
+            (instance for instance in self.outdated() if instance.task_id == instance.edited_task != ""), None
+        ):
             self.fail_rollout(f"{edited.task_id} did not get its new files {limit}")
         elif held_back:
             self.fail_rollout(f"{NOTHING_STOPPED} {limit}: {held_back}")
@@ -494,7 +507,8 @@ class ServiceState(DesiredService):
         return self.trial.not_before_us + PAUSE_US
 
     def next_wake_us(self, now_us: int) -> int:
-        """The next deadline: a back-off ends, an instance becomes healthy, or the update times out. 0 if there is none."""
+        """The next deadline: a back-off ends, an instance becomes healthy, or the update times out. 0 if there is
+        none."""
         times = [self.trial.not_before_us, self.successors_queue_until_us(), *self._recovering.values()]
         if self.is_updating and self.trial.since_us and not self.trial.stopped:
             times.append(self._deadline_us(self._unhealthy(now_us)))
@@ -526,7 +540,8 @@ class ServiceState(DesiredService):
         return {
             "done": not self.is_updating,
             "behind": len(self.behind),
-            "healthy": len(self.members) - sum(not self.is_healthy(instance.running_since_us, now_us) for instance in watched),
+            "healthy": len(self.members)
+            - sum(not self.is_healthy(instance.running_since_us, now_us) for instance in watched),
             "waiting": len(self._due_successors(now_us)),
             "missing": len(self.empty_slots(now_us)),
             "failures": trial.failures,
@@ -546,8 +561,8 @@ class ServiceState(DesiredService):
     def missing(self, now_us: int) -> list[Missing]:
         """The tasks that may be launched now: first for empty slots, then successors.
 
-        Successors go before the spare instances of a service that scales by itself. A successor may get its capacity from
-        others' preemptible work, which would take that capacity back from a spare instance, again and again.
+        Successors go before the spare instances of a service that scales by itself. A successor may get its capacity
+        from others' preemptible work, which would take that capacity back from a spare instance, again and again.
         """
         empty: dict[int, Missing] = {}
         for instance in self.empty_slots(now_us):
@@ -556,7 +571,9 @@ class ServiceState(DesiredService):
                 empty.setdefault(version.number, Missing(version, [], self._launch)).instances.append(instance)
         groups = list(empty.values())
 
-        waiting = [instance for instance in self._due_successors(now_us) if not self.lacks_volume(instance, self.wanted)]
+        waiting = [
+            instance for instance in self._due_successors(now_us) if not self.lacks_volume(instance, self.wanted)
+        ]
         if not waiting:
             return groups
 
@@ -647,7 +664,9 @@ class ServiceState(DesiredService):
             self._count_setback(task_id, status, now_us)
         return True
 
-    def _apply_end(self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int, is_judged: bool) -> None:
+    def _apply_end(
+        self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int, is_judged: bool
+    ) -> None:
         """Process the end of a main task. `is_judged` says whether it counts against the rollout."""
         del self.by_task[status.task_id]
         if isinstance(holder, Successor):

@@ -1,12 +1,14 @@
 """The volumes of a service's instances. An instance is placed once, and from then on runs only where its volume is.
 
 The agent of each volume, the instance's home, is persisted before the volume is created. The leader's query `volumes`
-corrects it: an instance adopts a volume that an earlier service of its name left, and is placed anew if its volume was never
-created, was destroyed, or is on an agent that is gone. While the agent is only away, the instance waits. No volume is
-created while an agent that may have it is away. All volumes of an instance have one home, where a missing one is created.
+corrects it: an instance adopts a volume that an earlier service of its name left, and is placed anew if its volume was
+never created, was destroyed, or is on an agent that is gone. While the agent is only away, the instance waits. No
+volume is created while an agent that may have it is away. All volumes of an instance have one home, where a missing one
+is created.
 
-A service's only instance has no peer from which it could fill a new volume. So if a volume that it has used is missing, the
-instance waits for its owner's `retry`. It does so even once the volume exists again, since a restore may be half done.
+A service's only instance has no peer from which it could fill a new volume. So if a volume that it has used is missing,
+the instance waits for its owner's `retry`. It does so even once the volume exists again, since a restore may be half
+done.
 """
 
 from __future__ import annotations
@@ -20,8 +22,8 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.reservations import plans
 from mesos_actor.features.jobs.placement import named_ports
-from mesos_actor.features.jobs.service.instances import Copy, Spot
 from mesos_actor.features.jobs.service.identities import InstanceIdentities
+from mesos_actor.features.jobs.service.instances import Copy, Spot
 from mesos_actor.features.jobs.service.state import Missing, ServiceState
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.features.jobs.specs.sections import VolumeTable
@@ -62,7 +64,8 @@ class ServiceVolumes:
         }
         self.identities = InstanceIdentities(state, kept, persist)
         self.may_create: set[int] = set()
-        """The instances for which the leader has listed no volume, when it had heard from all agents that it expects."""
+        """The instances for which the leader has listed no volume, when it had heard from all agents that it
+        expects."""
         self.ask_at_us = 0
         self.prefix = ""
         """What the ids of all volumes in the latest query begin with."""
@@ -115,7 +118,8 @@ class ServiceVolumes:
         return self._query_id
 
     def apply_rows(self, result: QueryResult) -> bool:
-        """Correct the homes by the answer to the latest query. Returns whether an instance may now be placed differently."""
+        """Correct the homes by the answer to the latest query. Returns whether an instance may now be placed
+        differently."""
         if result.operation_id != self._query_id:
             return False
 
@@ -235,9 +239,12 @@ class ServiceVolumes:
     # -- launching
 
     def split(self, missing: Sequence[Missing], offers: Sequence[Offer]) -> tuple[list[list[Missing]], list[Missing]]:
-        """Return (for each offer, the missing instances whose home it is; the instances that may be placed anywhere)."""
+        """Return (for each offer, the missing instances whose home it is; the instances that may be placed
+        anywhere)."""
         at_home = [self._at_home_on(offer.agent_id, missing) for offer in offers]
-        anywhere = _filter_instances(missing, lambda instance: instance.index in self.may_create and instance.index not in self.homes)
+        anywhere = _filter_instances(
+            missing, lambda instance: instance.index in self.may_create and instance.index not in self.homes
+        )
         return at_home, anywhere
 
     def _at_home_on(self, agent_id: AgentId, missing: Sequence[Missing]) -> list[Missing]:

@@ -79,8 +79,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     name: str
     """The name of this group of tasks, for `after`. The ids of its tasks begin with this name."""
     placement: str = PACK
-    """`pack`: on the fullest hosts that have free capacity, which keeps other hosts free for large jobs. `spread`: over as many
-    zones and hosts as possible."""
+    """`pack`: on the fullest hosts that have free capacity, which keeps other hosts free for large jobs. `spread`: over
+    as many zones and hosts as possible."""
     instances: int = 1
     """How many tasks to run. Each finds its number, from 0, in `MESOS_ACTOR_INDEX`."""
     array: str = ""

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Literal, Protocol, TypedDict
 
-from mesos_actor.features.jobs.specs.front_ends import FrontEnd
 from mesos_actor.features.jobs.specs.fields import nearest
+from mesos_actor.features.jobs.specs.front_ends import FrontEnd
 from mesos_actor.protocol.errors import InvalidInput
 
 

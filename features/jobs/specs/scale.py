@@ -48,7 +48,8 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     metric: str = ""
     """The name of the load's metric in Prometheus' text format, with labels if needed. Matching series are added up."""
     per_copy: Amount | None = None
-    """How much load one instance handles; default: 1. For example, a load of 50 with `per_copy = 10` needs 5 instances."""
+    """How much load one instance handles; default: 1. For example, a load of 50 with `per_copy = 10` needs 5
+    instances."""
     job: str = ""
     """The name or number of another service or batch, whose tasks are asked in place of this service's instances."""
     combine: Literal["sum", "max", "any"] | None = None
@@ -139,8 +140,8 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
                 raise InvalidInput(f"scale.{key}: has no meaning with `{self.kind}`; leave it out")
         if self.needs_probe_task and self.kind != COMMAND:
             raise InvalidInput(
-                "scale.min: with 0 instances there is no instance to ask; set scale.min to 1, or take the number from a "
-                "`command`, or by `http` from another `job`"
+                "scale.min: with 0 instances there is no instance to ask; set scale.min to 1, or take the "
+                "number from a `command`, or by `http` from another `job`"
             )
         if "://" in (self.http or self.https).partition("?")[0]:
             raise InvalidInput(

@@ -9,7 +9,6 @@ from typing import Any, ClassVar, Literal
 import msgspec
 
 from mesos_actor.features.jobs.specs.conversion import convert
-from mesos_actor.features.jobs.specs.front_ends import SERVICE
 from mesos_actor.features.jobs.specs.fields import (
     MAX_SERVICE_INSTANCES,
     Duration,
@@ -20,6 +19,7 @@ from mesos_actor.features.jobs.specs.fields import (
     check_role,
     check_text,
 )
+from mesos_actor.features.jobs.specs.front_ends import SERVICE
 from mesos_actor.features.jobs.specs.mounts import check_mounts, parse_mounts
 from mesos_actor.features.jobs.specs.notify import check_notify
 from mesos_actor.features.jobs.specs.scale import ScaleTable
@@ -44,12 +44,12 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """How a changed service replaces its instances. (Marathon: upgradeStrategy; the values of `order` are Docker's)"""
 
     parallel: int | str = 1
-    """How many instances are replaced at a time: a number, or a percentage of the instances such as `"25%"`, which is rounded
-    up."""
+    """How many instances are replaced at a time: a number, or a percentage of the instances such as `"25%"`, which is
+    rounded up."""
     order: str = START_FIRST
     """`start-first`: an instance is killed once its replacement is healthy, which needs resources for `parallel` extra
-    instances. `stop-first`: the old instance is killed first, so `parallel` instances are missing meanwhile. Use `stop-first` if
-    there are no spare resources, or if two instances cannot run side by side."""
+    instances. `stop-first`: the old instance is killed first, so `parallel` instances are missing meanwhile. Use
+    `stop-first` if there are no spare resources, or if two instances cannot run side by side."""
     healthy_after: Duration = "2s"
     """An instance is healthy once it and its sidecars have been ready (running, with passing checks) for this long."""
     start_within: Duration = "5m"
@@ -114,8 +114,9 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     every_host: bool = False
     """Run one instance on each host that meets the constraints, in place of a number of `instances`."""
     at_most_one: bool = False
-    """Never run an instance twice at a time. An instance whose host is cut off is replaced only when the host is back, or an
-    operator has declared the host gone. Updates are then `stop-first`, and no instance runs on an ephemeral host."""
+    """Never run an instance twice at a time. An instance whose host is cut off is replaced only when the host is back,
+    or an operator has declared the host gone. Updates are then `stop-first`, and no instance runs on an ephemeral
+    host."""
     after: tuple[str, ...] = ()
     """Other `[[service]]` tables of the file, which must be ready before `apply` starts or changes this service."""
     scale_down: Literal["spread", "highest"] = "spread"
@@ -144,13 +145,14 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     kill_grace: Duration = "10s"
     """The time from the stop signal to SIGKILL, which goes to all processes."""
     shutdown_delay: Duration | None = None
-    """The time between an instance's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
+    """The time between an instance's removal from the endpoints and its first signal. Default: 3s with ports, else
+    0."""
     min_instances: int | None = None
     """The ready instances that a drain or an update must leave. By default all; with `stop-first`, all but
     `update.parallel`. With `scale`, a drain leaves `scale.min`."""
     volume: VolumeTable | tuple[VolumeTable, ...] | None = None
-    """One or several persistent volumes for each instance, which then always runs on the same host. The default of `role`
-    is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
+    """One or several persistent volumes for each instance, which then always runs on the same host. The default of
+    `role` is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
     mounts: tuple[str, ...] = ()
     """Other persistent volumes of the service's role, including volumes that another service is using, as `VOLUME:NAME`
     in the sandbox or, with an image, `VOLUME:PATH[:ro]`. All instances run on the volumes' host."""
@@ -204,7 +206,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     @property
     def drain_minimum(self) -> int:
-        """The ready instances that a drain must leave. A service that scales may want more than will ever find capacity."""
+        """The ready instances that a drain must leave. A service that scales may want more than will ever find
+        capacity."""
         if self.scale is None or self.min_instances is not None:
             return self.minimum
         return min(self.minimum, self.scale.min)
@@ -240,17 +243,21 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         self.update.check(f"{where}.update")
         if any(self.name in shape.restarts_with() for shape in (self, *self.sidecar)):
             raise InvalidInput(
-                f"{where}: the service would be restarted whenever its own instances change; name {self.name} only in a "
-                "template whose on_change is a signal or 'nothing'"
+                f"{where}: the service would be restarted whenever its own instances change; name {self.name} "
+                "only in a template whose on_change is a signal or 'nothing'"
             )
 
         check_range(self.min_instances or 0, 0, MAX_SERVICE_INSTANCES, f"{where}.min_instances")
         for name in self.after:
             check_text(name, f"{where}.after")
         if self.at_most_one and self.update.order != STOP_FIRST:
-            raise InvalidInput(f"{where}.at_most_one: with {START_FIRST} an instance runs twice; leave out update.order")
+            raise InvalidInput(
+                f"{where}.at_most_one: with {START_FIRST} an instance runs twice; leave out update.order"
+            )
         if self.every_host and self.uses_volumes:
-            raise InvalidInput(f"{where}.every_host: an instance with a volume cannot follow the hosts; give `instances`")
+            raise InvalidInput(
+                f"{where}.every_host: an instance with a volume cannot follow the hosts; give `instances`"
+            )
         if self.volumes:
             check_volumes(self.volumes, self.name, self.instances)
             problem = mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.own_mounts(0)), Resources())

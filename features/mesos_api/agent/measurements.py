@@ -136,7 +136,8 @@ def statistics(executor: ExecutorView, usage: Usage) -> Json:
 
 
 class Measurements:
-    """Asks the host and the containerizer for current figures. Methods raise CallError when too many HTTP requests wait."""
+    """Asks the host and the containerizer for current figures. Methods raise CallError when too many HTTP requests
+    wait."""
 
     def __init__(self, view: AgentView, agent: Agent) -> None:
         self._view = view

@@ -193,7 +193,8 @@ class NativeExecutors:
         self._disconnect(ctx, gone.peer)
 
     def _disconnect(self, ctx: Context, peer: str) -> None:
-        """Disconnect the driver's executor, and schedule a reconnection. It then gets the requests that it has missed."""
+        """Disconnect the driver's executor, and schedule a reconnection. It then gets the requests that it has
+        missed."""
         self._drop_backlog(peer)
         for container_id in [key for key, its_peer in self._peers.items() if its_peer == peer]:
             executor = self._view.workload.containers.get(container_id)

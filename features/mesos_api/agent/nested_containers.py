@@ -250,7 +250,9 @@ class NestedContainers:
         if session is not None and session.end is not None:
             reply(ctx, termination(session.end))
         elif sum(principal == request.principal for _, _, principal in self._waiters.values()) >= MAX_WAITERS:
-            raise CallError(503, f"{MAX_WAITERS} HTTP requests of this principal wait for containers already; try again")
+            raise CallError(
+                503, f"{MAX_WAITERS} HTTP requests of this principal wait for containers already; try again"
+            )
         else:
             self._waiters[request.exchange] = (name, reply, request.principal)
 

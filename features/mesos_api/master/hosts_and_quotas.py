@@ -1,4 +1,5 @@
-"""Hosts and quotas in Mesos' operator API: calls become change requests for the leader, and the state becomes messages."""
+"""Hosts and quotas in Mesos' operator API: calls become change requests for the leader, and the state becomes
+messages."""
 
 from __future__ import annotations
 
@@ -86,8 +87,8 @@ _SET_FAILED = "Failed to validate set quota request: "
 
 
 def quota_request(state: MirroredState, kind: str, call: Json) -> UpdateQuotas:
-    """The change request for one of QUOTA_CALLS. Raises CallError if the call is invalid. A REMOVE_QUOTA that came by `/quota`
-    has its `path`."""
+    """The change request for one of QUOTA_CALLS. Raises CallError if the call is invalid. A REMOVE_QUOTA that came by
+    `/quota` has its `path`."""
     if kind == "SET_QUOTA":
         return _set_quota(state, call["quota_request"])
     if kind == "REMOVE_QUOTA":

@@ -140,18 +140,20 @@ class Demand(Value, frozen=True):
     ignored_tasks: Few[Id[TaskId]] = ()
     """The running tasks that relations do not count, because these tasks will replace them."""
     is_replacement: bool = False
-    """True: the tasks replace instances of a submitted service, and go before the queue. Ignored for other frameworks."""
+    """True: the tasks replace instances of a submitted service, and go before the queue. Ignored for other
+    frameworks."""
     borrows_volumes: bool = False
     """True: the tasks borrow volumes of their role, so a cordoned or draining host with such volumes is offered too."""
     balanced: bool = False
-    """True: a gang that consists of this demand gets as many zones and agents as have free capacity. Unlike with `spread`, its
-    tasks share agents if there are too few."""
+    """True: a gang that consists of this demand gets as many zones and agents as have free capacity. Unlike with
+    `spread`, its tasks share agents if there are too few."""
     absent_peers: Few[Id[AgentId]] = ()
     """For each member of `group` that has no task now, the agent to which it will return. Relations count it there."""
 
 
 class KeptRoom(Value, frozen=True):
-    """The capacity that an instance of a submitted service has had on a host. It stays allocated while the instance is down."""
+    """The capacity that an instance of a submitted service has had on a host. It stays allocated while the instance is
+    down."""
 
     agent_id: Id[AgentId]
     """The agent of that host."""

@@ -32,7 +32,8 @@ AREAS = {
     "status updates": "actors/agent_parts/status_updates.py actors/agent_parts/update_streams.py"
     " actors/master_parts/tasks.py actors/framework_parts/update_dedup.py",
     "batch state": "features/jobs/batch/state.py features/jobs/batch/records.py features/jobs/batch/attempts.py",
-    "service state": "features/jobs/service/state.py features/jobs/service/desired.py features/jobs/service/instances.py",
+    "service state": "features/jobs/service/state.py features/jobs/service/desired.py "
+    "features/jobs/service/instances.py",
     "queue": "actors/master_parts/scheduling/offers/backfill.py actors/master_parts/scheduling/offers/placement.py"
     " actors/master_parts/scheduling/planning.py actors/master_parts/scheduling/plans.py"
     " actors/master_parts/scheduling/queue/usage.py actors/master_parts/sharing/host_facts.py"

@@ -14,8 +14,8 @@ import msgspec
 
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronTiming
+from mesos_actor.features.jobs.specs.fields import MAX_INSTANCES, MAX_SERVICE_INSTANCES
 from mesos_actor.features.jobs.specs.front_ends import CRON
-from mesos_actor.features.jobs.specs.fields import MAX_SERVICE_INSTANCES, MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.scale import ScaleTable
 from mesos_actor.features.jobs.specs.sections import CheckTable, ContainerTable, HealthCheckTable, VolumeTable

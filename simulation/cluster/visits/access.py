@@ -92,7 +92,9 @@ async def invite_guest(operator: Terminal, step: workload.InviteGuest) -> None:
     second = await holder.ask(Join(holder.new_id(), digest_of("second key")[:KEY_CHARS], "laptop"))
     expect(not is_done(second), f"an invitation for one key of {guest} has admitted two")
 
-    await _request(operator, SetHttpSecret(operator.new_id(), digest_of("http"), Principal(guest), "http", step.valid_ms))
+    await _request(
+        operator, SetHttpSecret(operator.new_id(), digest_of("http"), Principal(guest), "http", step.valid_ms)
+    )
     browser = Terminal(operator.sim, guest)
     session = await browser.ask(SignIn(browser.new_id(), digest_of("session"), link=digest_of("link")))
     expect(not is_done(session), f"{guest} has signed in with a link that was never made")

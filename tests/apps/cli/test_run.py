@@ -414,7 +414,9 @@ def test_a_run_gets_another_width_and_priority_without_losing_contact(capfd: Cap
     "instruction",
     [instructions.Update(hold=True), instructions.Update(start_at=9, time_limit=1), instructions.Requeue(("t.0",))],
 )
-def test_what_only_a_submitted_batch_can_do_is_refused_and_changes_nothing(instruction: instructions.AnyInstruction) -> None:
+def test_what_only_a_submitted_batch_can_do_is_refused_and_changes_nothing(
+    instruction: instructions.AnyInstruction,
+) -> None:
     bench = Bench(lambda _: Run(duration_us=9_000_000))
     bench.until_running()
 

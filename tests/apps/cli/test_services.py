@@ -241,7 +241,9 @@ def test_access_warns_of_teams_without_a_unix_user_of_their_own(
     assert lines == [f"warning: {named}: {SHARED_USER}"] * bool(named)
 
 
-def test_apply_says_why_no_instance_will_start(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+def test_apply_says_why_no_instance_will_start(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     spec = service_spec({"name": "web", "shell": "run"})
     cluster: Any = None
     job = row(number=7, labels={})

@@ -67,7 +67,10 @@ def test_a_killed_instance_and_a_killed_scheduler_are_replaced(shared: Cluster) 
     (instance,) = until_running(shared, framework_id, 1)["copies"]
     pid = int(until(lambda: shared.ok("logs", instance["task_id"]), "its process id"))
     os.kill(pid, signal.SIGKILL)
-    until(lambda: shared.service(framework_id)["copies"][0]["task_id"] not in ("", instance["task_id"]), "another instance")
+    until(
+        lambda: shared.service(framework_id)["copies"][0]["task_id"] not in ("", instance["task_id"]),
+        "another instance",
+    )
     (instance,) = until_running(shared, framework_id, 1)["copies"]
     assert not is_alive(pid)
 

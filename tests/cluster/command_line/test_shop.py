@@ -34,7 +34,9 @@ def repository() -> Iterator[str]:
         yield directory
 
 
-def start_host(cluster: Cluster, name: str, resources: str, ports: list[int], env: dict[str, str] | None = None) -> None:
+def start_host(
+    cluster: Cluster, name: str, resources: str, ports: list[int], env: dict[str, str] | None = None
+) -> None:
     ranges = ",".join(f"{port}-{port}" for port in ports)
     cluster.start_agent(name, resources=f"{resources};ports:[{ranges}]", env=env)
 

@@ -45,7 +45,9 @@ def test_apply_says_that_an_unchanged_file_retries_failed_instances(cluster: Clu
     until(lambda: cluster.json("service", "list")[0]["copies"][0]["failures"], "the instance has failed")
 
     assert (
-        cluster.in_terminal("apply", file).out.strip().endswith("is unchanged; its failed instances are tried again now")
+        cluster.in_terminal("apply", file)
+        .out.strip()
+        .endswith("is unchanged; its failed instances are tried again now")
     )
 
 

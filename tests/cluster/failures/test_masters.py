@@ -131,7 +131,8 @@ def test_a_leader_that_was_stopped_steps_down_and_its_requests_count_no_more(mas
             masters.stop(old)
             requests = SetRoleWeight(new_id(), Role("ads"), 6_666), KillByOperator(new_id(), TaskId("t.0"))
             answers = [
-                asyncio.create_task(connected.ask(addresses[0], request, request.operation_id, LIMIT_S)) for request in requests
+                asyncio.create_task(connected.ask(addresses[0], request, request.operation_id, LIMIT_S))
+                for request in requests
             ]
             await asyncio.to_thread(masters.until_leader, old)
             await asyncio.to_thread(masters.set_weight, "ads", 2_000)

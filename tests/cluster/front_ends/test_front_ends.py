@@ -1,4 +1,5 @@
-"""Each key goes through each front end of a member's cluster, and has its effect or is refused as the reference says."""
+"""Each key goes through each front end of a member's cluster, and has its effect or is refused as the reference
+says."""
 
 from __future__ import annotations
 

@@ -226,7 +226,10 @@ def test_defaults_are_what_nothing_asked_for_would_write() -> None:
         ({"cpus_burst_us": 5}, "cpus_burst_us: 5 without a limit to go past: set cpus_limit_milli too"),
         ({"cpus_limit_milli": 100, "cpus_burst_us": 10_001}, "cpus_burst_us: 10001 is out of range"),
         ({"mem_request_bytes": MAX_BYTES + 1}, "mem_request_bytes: "),
-        ({"mem_request_bytes": 2, "mem_limit_bytes": 1}, "mem_limit_bytes: 1 is below the resource request of 2: raise it"),
+        (
+            {"mem_request_bytes": 2, "mem_limit_bytes": 1},
+            "mem_limit_bytes: 1 is below the resource request of 2: raise it",
+        ),
         ({"mem_request_bytes": 64 * MIB, "mem_high_bytes": MIB}, "mem_high_bytes: 1048576 is out of range"),
         ({"pids_limit": 0}, "pids_limit: 0 is out of range"),
         ({"io_weight": 10_001}, "io_weight: 10001 is out of range"),

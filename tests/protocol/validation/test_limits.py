@@ -18,8 +18,16 @@ MIB = 1 << 20
 @pytest.mark.parametrize(
     ("limits", "resources", "problem"),
     [
-        (TaskLimits(cpus_milli=500), "cpus:1;mem:64", "'cpus' limit of 500 thousandths is below its resource request of 1000"),
-        (TaskLimits(mem_bytes=MIB), "cpus:1;mem:64", f"'mem' limit of {MIB} bytes is below its resource request of {64 * MIB}"),
+        (
+            TaskLimits(cpus_milli=500),
+            "cpus:1;mem:64",
+            "'cpus' limit of 500 thousandths is below its resource request of 1000",
+        ),
+        (
+            TaskLimits(mem_bytes=MIB),
+            "cpus:1;mem:64",
+            f"'mem' limit of {MIB} bytes is below its resource request of {64 * MIB}",
+        ),
         (TaskLimits(mem_bytes=MIB), "cpus:1", "'mem' has a limit but no resource request; request some mem too"),
         (TaskLimits(pids=-2), "cpus:1", "'pids' limit of -2 is out of range"),
         (TaskLimits(cpus_milli=1_000, mem_bytes=UNLIMITED, pids=1), "cpus:1;mem:64", None),

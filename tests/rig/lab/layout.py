@@ -25,4 +25,5 @@ STEADY_HOST = "a1"
 DRAINED_HOST = "a4"
 VANISHING_HOST = "a5"
 STORE_HOSTS = ("a2", "a3", DRAINED_HOST)
-"""Spark's drivers need the capacity on the steady host, and a member that is lost for good has to be replaced by hand."""
+"""Spark's drivers need the capacity on the steady host, and a member that is lost for good has to be replaced by
+hand."""

@@ -17,7 +17,9 @@ def open_pool(premises: Premises) -> None:
     premises.operator.run('mkdir -m 700 rack; sed -i "s,RACK,$PWD/rack,g" pool.toml')
     premises.operator.run("mesos-actor pool apply pool.toml")
     pool = read_pool(tomllib.loads((premises.shared / "pool.toml").read_text()))
-    request = PoolRequest(sent_s=0, done_s=premises.now_s(), name=pool.name, pool=pool, template=describe_machine("", 0))
+    request = PoolRequest(
+        sent_s=0, done_s=premises.now_s(), name=pool.name, pool=pool, template=describe_machine("", 0)
+    )
     premises.record.pools.append(request)
 
 

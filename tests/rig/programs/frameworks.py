@@ -253,8 +253,8 @@ class WatchedBatch(Batch):
 
 
 class WatchedService(Service):
-    """The built-in service, extended to persist its status updates. When asked to stop, it waits until every instance runs,
-    which must happen once faults end, and then removes itself."""
+    """The built-in service, extended to persist its status updates. When asked to stop, it waits until every instance
+    runs, which must happen once faults end, and then removes itself."""
 
     directory: Path
 

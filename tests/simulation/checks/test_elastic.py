@@ -253,7 +253,8 @@ def test_a_service_yields_down_to_its_present_minimum_and_grows_again() -> None:
 def test_an_update_ends_although_a_newcomer_takes_half(
     update: dict[str, Any], update_age_s: int, is_service: bool
 ) -> None:
-    """A replacement may take preemptible capacity, and fair share takes that capacity back. The two must not take turns."""
+    """A replacement may take preemptible capacity, and fair share takes that capacity back. The two must not take
+    turns."""
     scene = Scene(6)
     service = submit(scene.sim, "service", scaling(1))
     assert scene.running(MIN_AGE_S) == {"web": 6}
@@ -272,7 +273,9 @@ def test_an_update_ends_although_a_newcomer_takes_half(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("keys", [{}, {"scale_down": "highest"}], ids=str)
-def test_a_preempted_replacement_costs_one_instance_beside_a_batch_that_keeps_its_capacity(keys: dict[str, Any]) -> None:
+def test_a_preempted_replacement_costs_one_instance_beside_a_batch_that_keeps_its_capacity(
+    keys: dict[str, Any],
+) -> None:
     scene = Scene(6)
     service = submit(scene.sim, "service", {**scaling(1), **keys})
     scene.sim.run(MIN_AGE_S)

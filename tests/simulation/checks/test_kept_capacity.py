@@ -142,7 +142,9 @@ def test_an_update_to_a_smaller_size_can_be_taken_back(after_s: int, has_failove
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("old", "new"), [({"cpus": 2}, {"cpus": 1}), ({"mem": 1_000}, {"mem": 200})], ids=str)
-def test_a_failed_update_to_a_smaller_size_finds_capacity_to_roll_back(old: dict[str, Any], new: dict[str, Any]) -> None:
+def test_a_failed_update_to_a_smaller_size_finds_capacity_to_roll_back(
+    old: dict[str, Any], new: dict[str, Any]
+) -> None:
     sim = hosts("cpus:2")
     db = service(0, "db", update={"order": "stop-first"}, **old)
     sim.play([db, batch(5, "long", 10_000, user="bo"), update(db, command=["sim-task", "1", "1"], **new)])

@@ -79,9 +79,13 @@ def test_a_host_that_a_job_has_declined_is_not_emptied_for_it_again(monkeypatch:
 @pytest.mark.parametrize(
     ("constraint", "instances"), [("hostname:UNIQUE", 2), ("hostname:MAX_PER:2", 4), ("rack:UNIQUE", 1)]
 )
-def test_nothing_is_killed_for_an_instance_that_the_volume_of_a_failed_instance_keeps_away(constraint: str, instances: int) -> None:
+def test_nothing_is_killed_for_an_instance_that_the_volume_of_a_failed_instance_keeps_away(
+    constraint: str, instances: int
+) -> None:
     sim = hosts("cpus:4;disk:1000", "cpus:4;disk:1000")
-    idle_guarantee = workload.SetQuota(0, "other", guarantee_cpus=3)  # so no free capacity is offered, and declined, first
+    idle_guarantee = workload.SetQuota(
+        0, "other", guarantee_cpus=3
+    )  # so no free capacity is offered, and declined, first
     keys: dict[str, Any] = {"command": ["sim-task", "0.1", "1"], "volume": {"name": "data", "size": 64}}
     failing = service(1, "db", role="a", instances=instances + 1, constraints=[constraint], **keys)
     sim.play([idle_guarantee, failing, batch(20, "low", 1_000, role="a", priority=-1, instances=5 - instances)])

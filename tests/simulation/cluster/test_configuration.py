@@ -109,7 +109,9 @@ def test_a_proxy_never_lists_an_instance_that_has_ended(fault: str, monkeypatch:
     "fields",
     [{"env": {"DB": "{{ service.db.address }}"}}, {"template": [{"path": "a", "text": "{{ service.db.address }}"}]}],
 )
-def test_a_service_restarts_once_and_instance_by_instance_when_what_it_was_given_has_moved(fields: dict[str, Any]) -> None:
+def test_a_service_restarts_once_and_instance_by_instance_when_what_it_was_given_has_moved(
+    fields: dict[str, Any],
+) -> None:
     scene = Scene()
     scene.serve("db", ports=1, constraints=[f"agent=={scene.sim.agents[0].agent_id}"])
     scene.serve("web", instances=2, **fields)

@@ -59,7 +59,9 @@ def test_waiting_work_starts_on_an_opened_host_only_when_the_instances_are_ready
         ({"readiness_check": {"command": ["false"]}}, MAX_HOLD_US / 1e6 + 3, 5),
     ],
 )
-def test_a_host_does_not_wait_for_an_instance_that_will_not_come(fields: dict[str, Any], wait_s: float, tasks: int) -> None:
+def test_a_host_does_not_wait_for_an_instance_that_will_not_come(
+    fields: dict[str, Any], wait_s: float, tasks: int
+) -> None:
     sim = busy_cluster(**fields)
     sim.add_agent()
     sim.run(wait_s)

@@ -94,7 +94,8 @@ def no_plan_for_a_port() -> SimCluster:
 
 
 def preempts_past_a_plan() -> SimCluster:
-    """A wide job waits for a running task's end. A later job preempts a third one, and takes the wide job's capacity."""
+    """A wide job waits for a running task's end. A later job preempts a third one, and takes the wide job's
+    capacity."""
     sim = hosts("cpus:4")
     first = batch(0, "first", 100, time_limit=110, cpus=2)
     low = batch(1, "low", 100, time_limit=110, priority=-1)
@@ -104,8 +105,8 @@ def preempts_past_a_plan() -> SimCluster:
 
 
 def preemptions_in_a_circle() -> SimCluster:
-    """An urgent preemptible task could stop an instance of its user's service. The instance would stop another team's sweep, and
-    the sweep would stop the urgent task for its fair share."""
+    """An urgent preemptible task could stop an instance of its user's service. The instance would stop another team's
+    sweep, and the sweep would stop the urgent task for its fair share."""
     sim = hosts("cpus:3")
     sweep = batch(1, "sweep", 45, "bo", role="b", instances=20, preemptible=True)
     urgent = batch(20, "urgent", 45, role="a", priority=1, preemptible=True)

@@ -112,7 +112,9 @@ def test_a_start_is_owed_to_a_task_with_further_needs(need: str) -> None:
     ],
     ids=["update", "drain"],
 )
-def test_a_ready_instance_stops_only_for_a_ready_replacement(step: workload.AnyStep, readiness: tuple[Span, ...]) -> None:
+def test_a_ready_instance_stops_only_for_a_ready_replacement(
+    step: workload.AnyStep, readiness: tuple[Span, ...]
+) -> None:
     sim = hosts("cpus:1")
     web = service(0, "web", readiness_check={"command": ["true"], "delay": "10s"})
     sim.play([web, workload.AddAgent(5 * SECOND_US), step])

@@ -1,9 +1,9 @@
 """Keeps the offers of one run from delaying the planned starts of the jobs that come before them.
 
 A plan is made only when somebody behind the job could be offered anything, so a cluster that is simply full plans
-nothing. Once a plan has kept capacity from somebody, it is **firm**: its job goes first from then on. Otherwise the users
-that it keeps out would fall below it in the order by that very fact, and the capacity would have been idle for nothing.
-A plan whose start is only a distant guess is never firm.
+nothing. Once a plan has kept capacity from somebody, it is **firm**: its job goes first from then on. Otherwise the
+users that it keeps out would fall below it in the order by that very fact, and the capacity would have been idle for
+nothing. A plan whose start is only a distant guess is never firm.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from collections import defaultdict
 
 import msgspec
 
+from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.gathering import Gatherer
 from mesos_actor.actors.master_parts.scheduling.host import Bundle, Host, trimmed, within_spare, without_ports
 from mesos_actor.actors.master_parts.scheduling.planning import Planner
 from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITED
-from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector

@@ -14,6 +14,7 @@ from operator import add, attrgetter, sub
 import msgspec
 
 from mesos_actor.actors.master_parts.scheduling.fit import fit, orders_to_try
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.host import Bundle, Host, trimmed
 from mesos_actor.actors.master_parts.scheduling.matching import LOOKUPS_PER_WORK
 from mesos_actor.actors.master_parts.scheduling.offers.backfill import Backfill, rest_us
@@ -22,7 +23,6 @@ from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQuotas
 from mesos_actor.actors.master_parts.scheduling.request import Peers, ResourceRequest
-from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState, Withheld
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 from mesos_actor.protocol.resources.bundle import Resources
@@ -260,7 +260,9 @@ class Placer:
             if spare.bundle is not offer or spare.capacity is not None:
                 bundle = spare.bundle
                 capacity = state.free_capacity_in(job, host, bundle)
-                counts = self._count_fitting(attempt, requests, host, capacity & spare.capacity if spare.capacity else capacity)
+                counts = self._count_fitting(
+                    attempt, requests, host, capacity & spare.capacity if spare.capacity else capacity
+                )
                 if not any(counts):
                     return None
 
@@ -270,8 +272,11 @@ class Placer:
             return None
         return HostAllocation(host, bundle, counts if pending.is_exact or attempt.is_for_replacements else [])
 
-    def _count_fitting(self, attempt: _Attempt, requests: list[ResourceRequest], host: Host, capacity: FreeCapacity) -> list[int]:
-        """For each demand, how many of its missing tasks fit in `capacity` together with those of the earlier demands."""
+    def _count_fitting(
+        self, attempt: _Attempt, requests: list[ResourceRequest], host: Host, capacity: FreeCapacity
+    ) -> list[int]:
+        """For each demand, how many of its missing tasks fit in `capacity` together with those of the earlier
+        demands."""
         state = self._state
         windows = state.facts.windows(host.agent_id)
         is_uncut = not (attempt.pending.is_exact or attempt.is_for_replacements)

@@ -56,11 +56,13 @@ _UNRESERVED = frozenset("*")
 
 
 def offer_kept_capacity(state: SchedulingState) -> list[Allocation]:
-    """Offer each service the capacity in which its instances are due to start. Nobody else ever sees that capacity free."""
+    """Offer each service the capacity in which its instances are due to start. Nobody else ever sees that capacity
+    free."""
     offers: list[Allocation] = []
     for job in list(state.replacing):
         opened = state.kept.open_due(job, state.now_us, are_limits_final=not (state.book and state.book.is_paused))
-        # Kept capacity counts in the role's quota, so the instance could not start on another host without that capacity either.
+        # Kept capacity counts in the role's quota, so the instance could not start on another host without that
+        # capacity either.
         hosts = [host for host in opened if host in state.open]
         if opened and job.account is not None:
             hosts = list(state.open)
@@ -382,7 +384,8 @@ class _Run:
         return [HostAllocation(host, spare.bundle)]
 
     def _search_replacements(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
-        """The offer for an instance that replaces another. If there is none, capacity is kept for it before all other jobs."""
+        """The offer for an instance that replaces another. If there is none, capacity is kept for it before all other
+        jobs."""
         if job in self._unplaced_replacements or not self._may_search(job, pending):
             return []
 
@@ -395,8 +398,8 @@ class _Run:
         return parts
 
     def _search_claimed(self, job: QueueEntry, pending: PendingDemand) -> list[HostAllocation]:
-        """The offers for declared demand, if all are of hosts that the job has claimed. The free capacity of another host
-        may be kept for a job whose turn has not come yet."""
+        """The offers for declared demand, if all are of hosts that the job has claimed. The free capacity of another
+        host may be kept for a job whose turn has not come yet."""
         if job in self._beyond_claims:
             return []
 

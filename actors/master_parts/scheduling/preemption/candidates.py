@@ -1,4 +1,5 @@
-"""A host as one plan for a preemption sees it: its free capacity, its possible victims, and what the plan has done there."""
+"""A host as one plan for a preemption sees it: its free capacity, its possible victims, and what the plan has done
+there."""
 
 from __future__ import annotations
 
@@ -9,11 +10,11 @@ from typing import NamedTuple
 import msgspec
 
 from mesos_actor.actors.master_parts.scheduling.facts import Occupant
+from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity, Load
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.plans import PlannedStart
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.request import ResourceRequest, Window
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector

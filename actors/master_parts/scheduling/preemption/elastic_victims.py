@@ -8,12 +8,12 @@ from functools import cached_property
 from operator import add, neg, sub
 
 from mesos_actor.actors.master_parts.scheduling.elastic import is_rescue_due, next_size, owners_of
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.preemption.candidates import Candidate, VictimCandidate
 from mesos_actor.actors.master_parts.scheduling.preemption.victims import Offered, VictimPlanner
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import Node, QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.request import Need, ResourceRequest
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 
@@ -28,13 +28,15 @@ class ElasticTasks:
         self._unyielding: dict[QueueEntry, Collection[Hashable]] = {}
 
     def includes(self, holding: VictimCandidate) -> bool:
-        """Whether this is a task of a preemptible job, and neither of its minimum nor freeing capacity for a replacement."""
+        """Whether this is a task of a preemptible job, and neither of its minimum nor freeing capacity for a
+        replacement."""
         job = holding.job
         if not job.is_elastic or holding.occupant.kind != "task":
             return False
 
-        # A service that fills the cluster stops an instance to free up capacity for its update. The capacity of a preempted instance is
-        # not for that: a plan that is made again during the grace period must find its earlier victims.
+        # A service that fills the cluster stops an instance to free up capacity for its update. The capacity of a
+        # preempted instance is not for that: a plan that is made again during the grace period must find its earlier
+        # victims.
         is_stopped_by_job = holding.occupant.is_ending and not holding.occupant.is_victim
         if is_stopped_by_job and job in self._state.replacing:
             return False

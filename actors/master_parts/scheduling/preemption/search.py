@@ -16,6 +16,7 @@ import msgspec
 from mesos_actor.actors.master_parts.scheduling.elastic import count_elastic_work, has_guarantee, is_owed
 from mesos_actor.actors.master_parts.scheduling.facts import Cost, Occupant
 from mesos_actor.actors.master_parts.scheduling.fit import fit, orders_to_try
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.matching import LOOKUPS_PER_WORK
 from mesos_actor.actors.master_parts.scheduling.offers.workers import awaits_workers
@@ -26,7 +27,6 @@ from mesos_actor.actors.master_parts.scheduling.preemption.elastic_victims impor
 from mesos_actor.actors.master_parts.scheduling.preemption.victims import VictimPlanner, shares_quota
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry, Waiting
 from mesos_actor.actors.master_parts.scheduling.request import Need
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
@@ -197,7 +197,8 @@ class PreemptionSearch:
             make_planner = partial(VictimPlanner, self._snapshot, job, self._offered, cost)
             return self._plan(job, needs, make_planner, respects_elastic_plans=not guaranteed, unseen=unseen)
 
-        # A plan compares only a few hosts. Before a service loses an instance, the others are searched for cheaper victims.
+        # A plan compares only a few hosts. Before a service loses an instance, the others are searched for cheaper
+        # victims.
         hosts = plan_up_to(Cost.NEEDED_INSTANCE)
         while (cost := max(self._costs_of(hosts).values(), default=Cost.BATCH)) > Cost.BATCH:
             matching_hosts = self._matching_hosts(needs)
@@ -231,7 +232,8 @@ class PreemptionSearch:
         return highest_costs
 
     def _has_victims_on_claimed_hosts(self, job: QueueEntry, needs: list[Need], max_cost: Cost) -> bool:
-        """Whether a task may get capacity at this cost once the preemptions under way are over. A host has one claim."""
+        """Whether a task may get capacity at this cost once the preemptions under way are over. A host has one
+        claim."""
         planner = VictimPlanner(self._snapshot, job, self._offered, max_cost)
         candidates = []
         for host in islice(self._state.claims, SPARE_CANDIDATES):
@@ -466,8 +468,8 @@ class PreemptionSearch:
         return [plan for plan in plans if plan.binds(job, self._snapshot.now_us) and not _is_behind(plan.job, job)]
 
     def _has_lapsed(self, plan: PlannedStart) -> bool:
-        """Whether the plan's time has passed, and waiting no longer helps its job, as when a service has got the capacity.
-        Offers renew no plan while nothing is free, so such a plan would bar preemptions for ever."""
+        """Whether the plan's time has passed, and waiting no longer helps its job, as when a service has got the
+        capacity. Offers renew no plan while nothing is free, so such a plan would bar preemptions for ever."""
         state = self._state
         now_us = self._snapshot.now_us
         if plan.start_us >= now_us:

@@ -34,6 +34,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.master_parts.scheduling.elastic import count_reclaimable
 from mesos_actor.actors.master_parts.scheduling.facts import Cost
 from mesos_actor.actors.master_parts.scheduling.fit import fit
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.preemption.candidates import (
     Candidate,
     VictimCandidate,
@@ -42,7 +43,6 @@ from mesos_actor.actors.master_parts.scheduling.preemption.candidates import (
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter, QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.request import Need, Peers, ResourceRequest
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 from mesos_actor.protocol.resources.bundle import total as sum_of
@@ -78,7 +78,9 @@ class VictimPlanner:
     is_elastic = False
     """Whether it takes only elastic tasks."""
 
-    def __init__(self, snapshot: Snapshot, job: QueueEntry, offered: Offered, max_cost: Cost = Cost.SPARE_INSTANCE) -> None:
+    def __init__(
+        self, snapshot: Snapshot, job: QueueEntry, offered: Offered, max_cost: Cost = Cost.SPARE_INSTANCE
+    ) -> None:
         self._costs = snapshot.state.facts.victim_costs(snapshot.now_us, is_elastic=self.is_elastic)
         self._max_cost = self._allowed_cost = max_cost
         self._state = snapshot.state
@@ -117,8 +119,8 @@ class VictimPlanner:
         others: Sequence[Candidate],
         underway: Iterable[tuple[QueueEntry, Vector]],
     ) -> bool:
-        """Like `plan`, but first choose victims on any host until the quotas have capacity for all needs. `others` get no
-        tasks. Returns whether all tasks were placed."""
+        """Like `plan`, but first choose victims on any host until the quotas have capacity for all needs. `others` get
+        no tasks. Returns whether all tasks were placed."""
         everywhere = [*candidates, *others]
         self._prepare(everywhere, underway)
         if not self._free_quota(needs, everywhere):
@@ -198,7 +200,9 @@ class VictimPlanner:
         return placed
 
     def _place_all(self, need: Need, candidates: Sequence[Candidate]) -> int:
-        has_service_instances = any(held.job.preferences.is_service for candidate in candidates for held in candidate.holdings)
+        has_service_instances = any(
+            held.job.preferences.is_service for candidate in candidates for held in candidate.holdings
+        )
         if not has_service_instances:
             return self._place_at_allowed_cost(need, candidates)
 
@@ -286,7 +290,9 @@ class VictimPlanner:
         load = candidate.load_of(request)
         quota_capacity = map(add, self._quotas.free_capacity(self._job), candidate.reserved)
         capacity = candidate.allowed() - candidate.claimed
-        capacity = replace(capacity, free=tuple(map(min, capacity.free, quota_capacity, self._quotas.user_capacity(self._job))))
+        capacity = replace(
+            capacity, free=tuple(map(min, capacity.free, quota_capacity, self._quotas.user_capacity(self._job)))
+        )
 
         shortfall = capacity.shortfall(load)
         if fit(request, candidate.host.spec, capacity) and not shortfall:
@@ -334,7 +340,9 @@ class VictimPlanner:
             if may_end[holder] and self._is_affordable(holding):
                 victims.append(holding)
                 end = index + 1
-                if len(victims) == at_most or holding.job.preferences.is_service:  # an instance changes the next one's cost
+                if (
+                    len(victims) == at_most or holding.job.preferences.is_service
+                ):  # an instance changes the next one's cost
                     break
         return victims, end
 
@@ -347,14 +355,18 @@ class VictimPlanner:
             return False
         return cost <= self._allowed_cost
 
-    def _is_one_step(self, candidate: Candidate, request: ResourceRequest, before: Load, freed: list[VictimCandidate]) -> bool:
+    def _is_one_step(
+        self, candidate: Candidate, request: ResourceRequest, before: Load, freed: list[VictimCandidate]
+    ) -> bool:
         """Whether the reasons for these victims still hold after the last, so that they held for each."""
         after = self._shortfall(candidate, request)
         if after is None or _what_lacks(after) != _what_lacks(before):
             return False
         return all(map(self._may_end, dict.fromkeys(map(_holder_of, freed))))
 
-    def _needed(self, candidate: Candidate, request: ResourceRequest, chosen: list[VictimCandidate]) -> list[VictimCandidate]:
+    def _needed(
+        self, candidate: Candidate, request: ResourceRequest, chosen: list[VictimCandidate]
+    ) -> list[VictimCandidate]:
         """Put back the victims that later ones have made unnecessary, and return the others, the last first."""
         needed = chosen[-1:]
         load = candidate.claimed + candidate.load_of(request)
@@ -405,7 +417,8 @@ class VictimPlanner:
             candidate.victims = needed
 
     def _is_within_quota(self, candidate: Candidate) -> bool:
-        """Whether the quotas have capacity for all placed tasks, and those on this host have their reserved resources."""
+        """Whether the quotas have capacity for all placed tasks, and those on this host have their reserved
+        resources."""
         self._quotas.charge(self._job, self._charged, -1)
         capacity = self._quotas.free_capacity(self._job)
         self._quotas.charge(self._job, self._charged)
@@ -413,7 +426,11 @@ class VictimPlanner:
         self._quotas.charge_reserved(self._job, self._planned, -1)
         user_capacity = self._quotas.user_capacity(self._job)
         self._quotas.charge_reserved(self._job, self._planned)
-        return contains(capacity, self._charged) and contains(user_capacity, self._planned) and min(candidate.reserved) >= 0
+        return (
+            contains(capacity, self._charged)
+            and contains(user_capacity, self._planned)
+            and min(candidate.reserved) >= 0
+        )
 
     # -- accounts
 
@@ -503,8 +520,9 @@ class VictimPlanner:
         if not self._state.outranks(self._job, holder):
             return False
 
-        # The instance's replacement would take elastic capacity whatever the shares. Those victims would take this job's capacity
-        # for their fair share, this job would stop the instance again, and none of the three would ever finish.
+        # The instance's replacement would take elastic capacity whatever the shares. Those victims would take this
+        # job's capacity for their fair share, this job would stop the instance again, and none of the three would ever
+        # finish.
         if holder.preferences.is_service and self._job.is_elastic and self._job not in self._state.replacing:
             return False
 

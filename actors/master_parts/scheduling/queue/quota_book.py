@@ -189,8 +189,9 @@ class QuotaAccount:
         return True
 
     def free_capacity(self, zero: Vector, reserved_for: str = "*", *, borrows: bool = False) -> list[int]:
-        """The free capacity for each kind. Resources that are reserved for a role count as consumed by it and its ancestors
-        already, so only the accounts below that role bound them. Who `borrows` need not leave other guarantees free."""
+        """The free capacity for each kind. Resources that are reserved for a role count as consumed by it and its
+        ancestors already, so only the accounts below that role bound them. Who `borrows` need not leave other
+        guarantees free."""
         capacity = [UNLIMITED] * len(zero)
         depth = (
             0

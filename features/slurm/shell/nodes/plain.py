@@ -47,8 +47,8 @@ late_s=$((${{now% *}} - $3))
 [ "${{late_s#-}}" -le {script.LIMIT_TOLERANCE_S} ] && cause='{script.DUE_TO_LIMIT}'
 [ ! -f "$1" ] || printf '%s %s%s ***\\n' "$2" "${{now#* }}" "$cause" >>"$1"
 """
-"""Takes the request for the steps, the file of errors, the start of the line, and the Unix time of the limit. If there is
-a FIFO, `node` runs after all."""
+"""Takes the request for the steps, the file of errors, the start of the line, and the Unix time of the limit. If there
+is a FIFO, `node` runs after all."""
 _REQUEST_SCRIPT = f"""folder="${SANDBOX}/{sandbox.FOLDER}"
 for _ in $(seq 100); do
     [ -p "$folder/control" ] && exec printf "$0" >"$folder/control"

@@ -42,7 +42,8 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
 
     `masters` and `key_dir` are those of `mesos_actor.Commands`, and the other arguments are as in Parsl's providers.
     `cores_per_node`, `mem_per_node` (GiB), `gpus_per_node` and `walltime` (HH:MM:SS) stand for `cpus`, `mem`, `gpus`
-    and `time_limit`. Raises InvalidInput; errors of the connection and of a block's resource request are raised by `submit`.
+    and `time_limit`. Raises InvalidInput; errors of the connection and of a block's resource request are raised by
+    `submit`.
     """
 
     def __init__(

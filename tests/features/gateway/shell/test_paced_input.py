@@ -45,7 +45,9 @@ def test_a_request_overtakes_the_tiny_chunks_of_unauthenticated_clients_and_none
 
 
 @pytest.mark.parametrize(("user", "is_sliced"), [("alice", False), ("", True)])
-def test_only_the_input_of_unauthenticated_clients_is_sliced(monkeypatch: pytest.MonkeyPatch, user: str, is_sliced: bool) -> None:
+def test_only_the_input_of_unauthenticated_clients_is_sliced(
+    monkeypatch: pytest.MonkeyPatch, user: str, is_sliced: bool
+) -> None:
     sizes: list[int] = []
     parse = HttpConnection.parse
 

@@ -98,7 +98,9 @@ class Operated(RuleBasedStateMachine):
             self.step(2)
             self.what_was_told_to_end_has_ended()
 
-        assert [instance.version for instance in self.service.slots() if instance.running_since_us] == [self.service.version] * 4
+        assert [instance.version for instance in self.service.slots() if instance.running_since_us] == [
+            self.service.version
+        ] * 4
         assert len(self.service.by_task) == 4
 
 

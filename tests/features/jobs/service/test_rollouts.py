@@ -208,7 +208,8 @@ def test_a_service_that_was_short_of_capacity_can_be_updated() -> None:
         clock.now += S
         clock.service.advance(clock.now)
         share = [
-            one._replace(instances=[c for c in one.instances if c.index < 2]) for one in clock.service.missing(clock.now)
+            one._replace(instances=[c for c in one.instances if c.index < 2])
+            for one in clock.service.missing(clock.now)
         ]
         for task in clock.service.place(offer(), clock.now, share):
             note(clock.service, task.task_id, TaskState.RUNNING, clock.now)

@@ -83,7 +83,9 @@ def test_members_that_await_an_election_are_not_stopped_as_being_down_anyway() -
         ({"volume": {"name": "data", "size": 512}}, "a further disk"),
     ],
 )
-def test_a_member_runs_on_until_its_host_has_capacity_for_the_new_version(change: dict[str, Any], obstacle: str) -> None:
+def test_a_member_runs_on_until_its_host_has_capacity_for_the_new_version(
+    change: dict[str, Any], obstacle: str
+) -> None:
     scene = StoreScene()
     scene.apply("web", instances=4, mem=1_500, disk=800, ports={"http": 110})
 

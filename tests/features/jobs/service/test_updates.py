@@ -1,4 +1,5 @@
-"""How another version takes over a service, walked through by hand. Each test begins with instances that run version 0."""
+"""How another version takes over a service, walked through by hand. Each test begins with instances that run version
+0."""
 
 from __future__ import annotations
 

@@ -72,7 +72,9 @@ def work_of_steps(instances: int, kept_share: float, order: str, monkeypatch: py
 
 
 @pytest.mark.parametrize(("kept_share", "order"), [(1, "start-first"), (1, "stop-first"), (0.5, "start-first")])
-def test_a_step_costs_no_more_with_many_instances(kept_share: float, order: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_step_costs_no_more_with_many_instances(
+    kept_share: float, order: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     few, many = (work_of_steps(instances, kept_share, order, monkeypatch) for instances in (40, 400))
     assert many < 1.02 * few
 

@@ -140,7 +140,10 @@ def test_a_umask_is_octal_and_holds_for_init_steps_too(text: str, umask: int | N
         ),
         (_batch(uris=["ftp://x/y"]), r"\.uris: .*'ftp://x/y'"),
         (_batch(limits={"cpu": 1}), r"\.limits: 'cpu' cannot be limited; name one of cpus, mem"),
-        (_batch(limits={"cpus": 0.5}), r"\.limits: 'cpus' limit of 500 thousandths is below its resource request of 1000"),
+        (
+            _batch(limits={"cpus": 0.5}),
+            r"\.limits: 'cpus' limit of 500 thousandths is below its resource request of 1000",
+        ),
         (_batch(limits={"mem": "1 foot"}), r"\.limits: mem: '1 foot' is not a number"),
         (_batch(user="\udcff"), r"\.user: .* is not valid Unicode"),
         (_batch(user="a b"), "invalid 'user' 'a b'"),

@@ -23,7 +23,9 @@ from tests.simulation.checks.sharing_scene import preempted, running, set_quotas
 from tests.simulation.cluster.competing_teams import among_teams
 
 
-def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: ResourceRequest) -> list[VictimCandidate] | None:
+def one_at_a_time(
+    planner: VictimPlanner, candidate: Candidate, request: ResourceRequest
+) -> list[VictimCandidate] | None:
     """The definition of `VictimPlanner._choose`. It leaves the candidate and the quotas as they were."""
     chosen: list[VictimCandidate] = []
     for holding in candidate.holdings:
@@ -50,7 +52,9 @@ def one_at_a_time(planner: VictimPlanner, candidate: Candidate, request: Resourc
 def test_victims_are_the_same_as_when_chosen_one_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, sizes, choose = random.Random(seed), list[int](), VictimPlanner._choose
 
-    def compared(planner: VictimPlanner, candidate: Candidate, request: ResourceRequest) -> list[VictimCandidate] | None:
+    def compared(
+        planner: VictimPlanner, candidate: Candidate, request: ResourceRequest
+    ) -> list[VictimCandidate] | None:
         expected = one_at_a_time(planner, candidate, request)
         found = choose(planner, candidate, request)
         assert found == expected

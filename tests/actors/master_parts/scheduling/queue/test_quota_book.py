@@ -9,9 +9,9 @@ import pytest
 
 from mesos_actor.actors.master_parts.inspection.consumption import consumption
 from mesos_actor.actors.master_parts.scheduling import Allocation, SchedulerCore
+from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.host import Claim
 from mesos_actor.actors.master_parts.scheduling.offers import run
-from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.values import Demand

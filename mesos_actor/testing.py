@@ -35,7 +35,7 @@ from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import Process
 from mesos_actor.simulation.world import faults
 from mesos_actor.simulation.world.commands import Run, run_of
-from mesos_actor.simulation.world.faults import Fate, Key
+from mesos_actor.simulation.world.faults import Fate, Key, RandomFaults
 from mesos_actor.simulation.world.guards import NondeterminismError, unguarded
 from mesos_actor.simulation.world.host import Host
 from mesos_actor.simulation.world.kernel import ActorFailed, WorldSettings
@@ -103,6 +103,7 @@ __all__ = [
     "Play",
     "Process",
     "Promise",
+    "RandomFaults",
     "Run",
     "SimAgent",
     "SimCluster",

@@ -19,6 +19,7 @@ class Servers(Framework):
         self.servers: list[str] = []
 
     def on_start(self) -> None:
+        self.count = int(self.kept.get("count", b"%d" % self.count))
         self.servers = self.kept.get("servers", b"").decode().split()
 
     def on_registered(self, framework_id: str) -> None:
@@ -29,6 +30,7 @@ class Servers(Framework):
     def on_posted(self, value: object) -> None:
         assert isinstance(value, int)
         self.count = value
+        self.persist("count", b"%d" % self.count)
         self.adjust()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:

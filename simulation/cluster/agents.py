@@ -272,6 +272,15 @@ class SimAgent:
         """
         self._signal(container_id, 11)
 
+    def finish_container(self, container_id: ContainerId) -> None:
+        """Let a container's process exit with 0 now.
+
+        Args:
+            container_id: The container's id.
+        """
+        if self._containerizer is not None:
+            self._containerizer.process_ended(container_id, exit_status=0, signal=None)
+
     def crash(self, *, machine: bool = False, keep_unsynced: int = 0) -> None:
         """Kill the agent with SIGKILL; its containers survive. With `machine`, cut the power, which ends them too.
 

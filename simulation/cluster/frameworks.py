@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Generic
 
+from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.callback_names import provide
 from mesos_actor.actors.executor_class import simulate_executors
 from mesos_actor.actors.framework import Framework
@@ -15,7 +16,7 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.cluster.agents import SimExecutors
 from mesos_actor.simulation.cluster.task_threads import SimCallbackHost
 from mesos_actor.simulation.world.callbacks import Callback
-from mesos_actor.simulation.world.world import World
+from mesos_actor.simulation.world.world import NotReached, World
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -26,6 +27,7 @@ else:
 
     F_co = TypeVar("F_co", bound=Framework, covariant=True)  # `default` needs Python 3.13
 
+DELIVERY_BOUND_S = 600
 RECORDED = (
     "on_start",
     "on_registered",
@@ -53,6 +55,7 @@ class SimFramework(Generic[F_co]):
         executors: SimExecutors,
     ) -> None:
         self.name = name
+        self._world = world
         self._masters = masters
         self.statuses: list[Status] = []
         """Every status that `on_update` was called with, in all of its processes."""
@@ -129,6 +132,47 @@ class SimFramework(Generic[F_co]):
     def stop(self) -> None:
         """Send SIGTERM. The framework announces that it disconnects, and is expected to return."""
         self.host.stop()
+
+    def deliver(self, value: object) -> None:
+        """Post a value, and run until `on_posted` has returned and what the framework has persisted is on disk.
+
+        Like a client that retries, this posts the value again if the process dies first. A process that is down is
+        started.
+
+        Args:
+            value: Any object for which a second `on_posted` does no harm.
+
+        Raises:
+            LocalError: The framework has stopped by itself, or has crashed and cannot restart.
+            NotReached: The value was not handled within ten virtual minutes.
+        """
+        end_us = self._world.elapsed_us + DELIVERY_BOUND_S * SECOND_US
+        while self._world.elapsed_us < end_us:
+            if not self.ended:
+                self.start()
+            if (self.ended or self._is_serving) and self._try_to_deliver(value):
+                return
+            self._world.run(SECOND_US)
+        raise NotReached(f"{self.name} has not handled {value!r} within {DELIVERY_BOUND_S} s; is its host gone?")
+
+    @property
+    def _is_serving(self) -> bool:
+        return self.up and not self.driver.ended
+
+    def _try_to_deliver(self, value: object) -> bool:
+        framework = self.framework
+        disk = self.host.disk
+        framework.post(value)
+
+        def is_lost() -> bool:
+            return not self.ended and not (self._is_serving and self.is_running(framework))
+
+        def is_stored() -> bool:
+            waiting = framework._posted_values  # noqa: SLF001 # pyright: ignore[reportPrivateUsage]
+            return not waiting and disk.synced >= disk.written
+
+        self._world.until(lambda: is_lost() or is_stored(), DELIVERY_BOUND_S * SECOND_US)
+        return not is_lost()
 
     def _begin(self) -> FrameworkActor:
         framework = self._make()

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from mesos_actor.actors.framework import Framework
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.simulation import recording as recordings
@@ -31,7 +32,7 @@ from mesos_actor.simulation.world.guards import is_library
 from mesos_actor.simulation.world.kernel import ActorFailed
 from mesos_actor.simulation.world.plan import Plan, SeededPlan
 
-STEPS = "by the steps of the state machine that hypothesis tells: they are a test when pasted into one"
+STEPS = "paste the steps above into a test, after `from mesos_actor.testing import Plan, RandomFaults`"
 MAX_TRACE_LINES = 20_000
 OUTPUT_LINES = 10
 SHRINK_RUNS = 200
@@ -70,9 +71,24 @@ class Failure:
             lines = [tell_story(self._sim, self._error.breach, met(world.plan), [again])]
         else:
             drawn = self._drawn if is_shrunk else None
-            workload = [] if self._recording.machine else tell_workload(self._sim)
+            is_machine = bool(self._recording.machine)
+            workload = [] if is_machine else tell_workload(self._sim)
             text = _words(self._error)
-            lines = [tell(world, text, met(world.plan), drawn=drawn, workload=workload, again=[again], file=file)]
+            if is_machine and type(self._error) is AssertionError:
+                text = f"An assertion of the test has failed: {text}"
+            faults = met(world.plan)
+            lines = [
+                tell(
+                    world,
+                    text,
+                    faults,
+                    drawn=drawn,
+                    workload=workload,
+                    again=[again],
+                    file=file,
+                    lists_all_faults=is_machine,
+                )
+            ]
         if _broken(self._error).what in ("outcome", "liveness"):  # any other error names its cause itself
             lines[:0] = _describe_failed_task(self._sim)
         if unmet := world.plan.unmet():
@@ -163,9 +179,10 @@ class Failure:
         item.obj(**arguments)
 
     def _source_files(self) -> list[Path]:
-        """Return the files of the test and of its schedulers."""
+        """Return the files of the test and of its schedulers, with their base classes."""
         classes = [type(mine.framework) for mine in self._sim.own_frameworks if mine.host.incarnation]
-        names = [getattr(inspect.getmodule(kind), "__file__", None) for kind in classes]
+        bases = [base for kind in classes for base in kind.__mro__ if base not in Framework.__mro__]
+        names = [getattr(inspect.getmodule(base), "__file__", None) for base in bases]
         return [self._item.path, *(Path(name) for name in names if name)]
 
     def _write_down(self, plan: Plan) -> tuple[str, Path | None]:

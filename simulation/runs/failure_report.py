@@ -222,6 +222,7 @@ def tell(
     workload: Sequence[str] = (),
     again: Sequence[str] = (),
     file: Path | None = None,
+    lists_all_faults: bool = False,
 ) -> str:
     """Return a report that begins with the answer, and write it without omissions to `file`. The report fits one
     screen, apart from `workload`, the lines about job files and steps.
@@ -244,7 +245,7 @@ def tell(
             end.append(f"the whole report: {file}")
         except OSError as error:
             end.append(f"{file}: cannot be written: {error.strerror}")
-    if len(causes) > MAX_FAULTS + 1:
+    if len(causes) > MAX_FAULTS + 1 and not lists_all_faults:
         causes[MAX_FAULTS:] = [f"  and {len(causes) - MAX_FAULTS} more"]
     excerpt = _excerpt(told, MAX_LINES if news else MAX_LINES // 2)
     if end:

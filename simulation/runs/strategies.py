@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import random
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from hypothesis import Phase, settings
+from hypothesis import Phase, currently_in_test_context, note, settings
 from hypothesis import strategies as st
 from hypothesis.control import cleanup
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from hypothesis.stateful import RULE_MARKER, RuleBasedStateMachine, initialize, invariant, rule
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.messages.clients import MarkAgentGone
 from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation import recording
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.cluster.agents import SimAgent
@@ -38,6 +40,7 @@ from mesos_actor.simulation.cluster.workload import (
 )
 from mesos_actor.simulation.drawing.days import draw_guests
 from mesos_actor.simulation.runs.trial import CALM_BOUND_S
+from mesos_actor.simulation.world import faults
 from mesos_actor.simulation.world.faults import EVICTIONS, KINDS, RandomFaults
 from mesos_actor.simulation.world.plan import Plan
 from mesos_actor.simulation.world.world import NotReached
@@ -56,8 +59,21 @@ EVICTION_CHANCE = 0.3
 """Of each of the ways in which other people take a task away."""
 MACHINE_FAULTS_S = 60
 """For how long a state machine's plan draws faults. Each example lasts at least this long."""
-STEP_GAPS_S = (0, 0.01, 1, 5, 10, 15)
-"""The time after a step of a state machine. Ten steps span most of the plan, and some steps still race each other."""
+STEP_GAPS_S = (0, 0.01, 1, 5, 15, 40, 40)
+"""The most time until a state machine's next step. Some steps race each other; in 40 s a host becomes unreachable."""
+MISHAP_DELAYS_S = (0, 0.002, 0.1, 2)
+"""The time before a mishap. The short ones strike the launches and kills that a step has just caused."""
+MISHAP_COUNTS = (0, 1, 1, 2)
+"""Of the mishaps after one step. The second may strike while the first keeps the scheduler down."""
+OUTAGES_S = (0.05, 1, 10, 40)
+ISOLATIONS_S = (40, 100, 400)
+"""A task is unreachable after 30 s. It returns before or after its scheduler has given up waiting."""
+ANY_UPDATE_CHANCE = 0.25
+"""That the next step comes right after the next update. An update UNREACHABLE always brings the next step."""
+LAST_GAPS = 3
+"""After the last step, so that mishaps also strike what no later step can repair."""
+LAST_WAITS_S = (0, 120, 420)
+"""Before the faults end, so that the last outages can outlast a scheduler's patience."""
 STEADY_WITHIN_S = 60
 """A scheduler that runs for ever may be in the middle of a launch when the time to settle is up."""
 MAX_MACHINE_AGENTS = 6
@@ -189,6 +205,12 @@ def _has_running_scheduler(sim: SimCluster) -> bool:
     return any(mine.up and not mine.ended for mine in sim.own_frameworks)
 
 
+def _is_server(agent: SimAgent, container_id: ContainerId) -> bool:
+    container = agent.survivors.containers[container_id]
+    duration_us = container.run.duration_us
+    return not container.launch.executor and (duration_us is None or duration_us > CALM_BOUND_S * SECOND_US)
+
+
 def _cancel_abandoned_jobs(sim: SimCluster) -> None:
     """A scheduler that stops while no master answers exits all the same, with a warning. Its tasks would stay for its
     failover timeout, so an operator cancels its job."""
@@ -197,9 +219,12 @@ def _cancel_abandoned_jobs(sim: SimCluster) -> None:
 
 
 class ClusterMachine(RuleBasedStateMachine):
-    """Drives a simulated cluster with test operations in any order, under a random fault plan, and checks the
-    invariants throughout. Up to 15 s pass after each step, and an example lasts until the plan's minute is over.
+    """Runs your rules on a simulated cluster under a random fault plan, and checks the invariants throughout. After
+    each step up to two mishaps strike, and up to 40 s pass. An example lasts at least until the plan's minute is over.
     Finally faults end, and all work must complete.
+
+    The mishaps are the methods from `submit` to `start_framework`, drawn from the plan's seed. They are no rules, so
+    that hypothesis spends every step on yours. Override a method with one that does nothing to leave its mishap out.
 
     Subclass it and add rules of your own; `self.sim` is the cluster. `make` builds the cluster; override it to add your
     frameworks. At the end the batches of `submit` must be done, and only tasks of your own frameworks may still run.
@@ -215,7 +240,16 @@ class ClusterMachine(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self._gap_rng = random.Random(0)
+        self._has_mishaps = False
         self._unrelated_error = sys.exception()
+
+    def __init_subclass__(cls) -> None:
+        """Take `skip_step` away from a machine that always has a rule to run. Hypothesis disables some rules in each
+        example, and would often leave only that one."""
+        super().__init_subclass__()
+        rules = [getattr(member, RULE_MARKER) for member in vars(cls).values() if hasattr(member, RULE_MARKER)]
+        if any(not own.preconditions and not own.bundles for own in rules):
+            setattr(cls, "skip_step", None)  # noqa: B010 the type checkers allow no assignment to a method
 
     def make(self, plan: Plan) -> SimCluster:
         """Build the initial cluster.
@@ -235,15 +269,85 @@ class ClusterMachine(RuleBasedStateMachine):
         if recording.current is not None:
             recording.current.machine = f"{type(self).__module__}.{type(self).__qualname__}"
         self._gap_rng.seed(repr(plan))
+        self._has_mishaps = any(isinstance(fault, RandomFaults) and fault.max_faults for fault in plan.faults())
         self.sim = self.make(plan)
 
     @invariant()
     def pass_time_after_step(self) -> None:
-        """Advance virtual time. This is an invariant because hypothesis runs those after every step, while it leaves
-        most rules out of many examples."""
-        self.sim.run(self._gap_rng.choice(STEP_GAPS_S))
+        """Let mishaps strike, and advance virtual time. This is an invariant because hypothesis runs those after every
+        step, while it leaves rules out of many examples."""
+        rng = self._gap_rng
+        # Hypothesis tries each plan with several series of steps. This gives each series other mishaps.
+        rng.seed(f"{rng.random()} {[len(mine.statuses) for mine in self.sim.own_frameworks]}")
 
-    @rule(seconds=st.sampled_from([0.1, 1.0, 5.0]))
+        for _ in range(rng.choice(MISHAP_COUNTS) if self._has_mishaps else 0):
+            self.sim.run(rng.choice(MISHAP_DELAYS_S))
+            kind, strike = rng.choice(list(self._draw_mishaps().items()))
+            if currently_in_test_context():
+                note(f"# at {self.sim.now_s:.3f} s: {kind}")
+            strike()
+
+        awaited = tuple(TaskState) if rng.random() < ANY_UPDATE_CHANCE else (TaskState.UNREACHABLE,)
+        self._run_until_update(awaited, rng.choice(STEP_GAPS_S))
+
+    def _run_until_update(self, states: Sequence[TaskState], within_s: float) -> None:
+        heard = [(mine.statuses, len(mine.statuses)) for mine in self.sim.own_frameworks]
+
+        def has_arrived() -> bool:
+            return any(status.state in states for statuses, count in heard for status in statuses[count:])
+
+        with suppress(NotReached):
+            self.sim.until(has_arrived, within_s)
+
+    def _draw_mishaps(self) -> dict[str, Callable[[], None]]:
+        """Return each kind of mishap, with its victim and its length drawn for this moment."""
+        rng = self._gap_rng
+        sim = self.sim
+        number = rng.randrange(60)
+        outage_us = round(rng.choice(OUTAGES_S) * SECOND_US)
+        isolation_us = rng.choice(ISOLATIONS_S) * SECOND_US
+        at_us = sim.world.elapsed_us + 1
+
+        agent = rng.choice([agent for agent, _ in self._own_processes()] or self._remaining_agents())
+        agent_number = self._remaining_agents().index(agent)
+        master = sim.leading_host() or rng.choice(sim.masters)
+        schedulers = [sim.frameworks.index(mine) for mine in sim.own_frameworks]
+        scheduler_number = rng.choice(schedulers or [number])
+
+        def restart(crash: Callable[[int], None], start: Callable[[int], None], victim: int) -> None:
+            crash(victim)
+            sim.world.schedule.after(outage_us, partial(start, victim))
+
+        host = agent.name
+        planned: dict[str, faults.Timed] = {
+            "a host loses power": faults.Crash(host, at_us, outage_us, machine=True),
+            "a host is cut off": faults.Isolate(host, at_us, isolation_us),
+            "a host is drained": faults.Drain(host, at_us, 10 * SECOND_US),
+            "a host is maintained": faults.Maintain(host, at_us, 20 * SECOND_US, 2 * SECOND_US),
+            "tasks are preempted": faults.Preempt(host, at_us, 10 * SECOND_US),
+            "a master restarts": faults.Crash(master.name, at_us, outage_us),
+        }
+        if schedulers:
+            # For longer than an offer lasts, so that the scheduler may accept one that is rescinded.
+            scheduler = sim.frameworks[scheduler_number]
+            planned["a scheduler stands still"] = faults.Pause(scheduler.name, at_us, 8 * SECOND_US)
+        return {
+            "a batch is submitted": partial(self.submit, rng.randint(1, 8), rng.choice((100, 2_000))),
+            "an operator kills a task": partial(self.kill, number),
+            "a task crashes": partial(self.crash_task, number),
+            "a server exits with 0": partial(self.finish_task, number),
+            "an agent restarts": partial(restart, self.crash_agent, self.start_agent, agent_number),
+            "a scheduler restarts": partial(restart, self.crash_framework, self.start_framework, scheduler_number),
+            "a host is added": self.add_agent,
+            "a host is replaced": partial(self.replace_agent, agent_number),
+            "a host is replaced, and marked gone": partial(self.replace_agent, agent_number, marks_gone=True),
+            **{kind: partial(self.inject, fault) for kind, fault in planned.items()},
+        }
+
+    @rule()
+    def skip_step(self) -> None:
+        """Do nothing. Hypothesis needs a rule that it can always run."""
+
     def let_pass(self, seconds: float) -> None:
         """Advance virtual time.
 
@@ -252,7 +356,6 @@ class ClusterMachine(RuleBasedStateMachine):
         """
         self.sim.run(seconds)
 
-    @rule(tasks=st.integers(1, 8), milliseconds=st.sampled_from([100, 2_000]))
     def submit(self, tasks: int, milliseconds: int) -> None:
         """Submit a batch.
 
@@ -262,7 +365,14 @@ class ClusterMachine(RuleBasedStateMachine):
         """
         self.sim.play([RunJob(0, sleepers(tasks, milliseconds / 1_000), attached=True)])
 
-    @rule(nth=st.integers(0, 9))
+    def inject(self, fault: faults.Timed) -> None:
+        """Add the fault of a mishap to the plan, such as a power cut or a drain.
+
+        Args:
+            fault: A value of `mesos_actor.testing.faults`.
+        """
+        self.sim.world.add_fault(fault)
+
     def kill(self, nth: int) -> None:
         """An operator kills a task.
 
@@ -271,16 +381,14 @@ class ClusterMachine(RuleBasedStateMachine):
         """
         self.sim.play([KillTask(0, nth)])
 
-    @rule(number=st.integers(0, 5))
     def crash_agent(self, number: int) -> None:
-        """Kill an agent with SIGKILL. It restarts in a later step, or when faults end.
+        """Kill an agent with SIGKILL. It stays down until `start_agent`, or until faults end.
 
         Args:
             number: Any number; it chooses which.
         """
         self._agent(number).crash()
 
-    @rule(number=st.integers(0, 5))
     def start_agent(self, number: int) -> None:
         """Restart an agent that is down, unless its host is lost for good.
 
@@ -289,45 +397,50 @@ class ClusterMachine(RuleBasedStateMachine):
         """
         self._agent(number).start()
 
-    @rule(number=st.integers(0, 5))
-    def replace_agent(self, number: int) -> None:
+    def replace_agent(self, number: int, *, marks_gone: bool = False) -> None:
         """A host loses power and never returns. A new host with the same resources and attributes joins.
 
         Args:
             number: Any number; it chooses which.
+            marks_gone: Whether an operator tells the cluster so, which makes the host's tasks GONE_BY_OPERATOR.
         """
         lost = self._agent(number)
+        agent_id = lost.agent_id
+        if marks_gone and agent_id:
+            self.sim.clients.ask(lambda operation_id: MarkAgentGone(operation_id, agent_id))
         lost.host.gone = True
         lost.crash(machine=True)
 
         settings = {**self.sim.agent_settings, "attributes": lost.settings.attributes}
         self.sim.add_agent(lost.settings.resources, settings=settings, runs=lost.runs)
 
-    @rule(nth=st.integers(0, 9))
     def crash_task(self, nth: int) -> None:
         """A running process of one of your own frameworks dies of SIGSEGV.
 
         Args:
             nth: Any number; it chooses among those processes.
         """
-        own_ids = {mine.framework_id for mine in self.sim.own_frameworks}
-        running = [
-            (agent, container_id)
-            for agent in self._remaining_agents()
-            for container_id, container in agent.survivors.containers.items()
-            if not container.ended and container.launch.framework_id in own_ids
-        ]
+        running = self._own_processes()
         if running:
             agent, container_id = running[nth % len(running)]
             agent.crash_container(container_id)
 
-    @precondition(lambda self: len(self._remaining_agents()) < MAX_MACHINE_AGENTS)
-    @rule()
-    def add_agent(self) -> None:
-        """Add an agent."""
-        self.sim.add_agent(settings=self.sim.agent_settings)
+    def finish_task(self, nth: int) -> None:
+        """A server of one of your own frameworks exits with 0. A server is a command that would outlast the example.
 
-    @rule(number=st.integers(0, 9))
+        Args:
+            nth: Any number; it chooses among the servers.
+        """
+        servers = [process for process in self._own_processes() if _is_server(*process)]
+        if servers:
+            agent, container_id = servers[nth % len(servers)]
+            agent.finish_container(container_id)
+
+    def add_agent(self) -> None:
+        """Add an agent, unless the cluster has six."""
+        if len(self._remaining_agents()) < MAX_MACHINE_AGENTS:
+            self.sim.add_agent(settings=self.sim.agent_settings)
+
     def crash_framework(self, number: int) -> None:
         """Kill one of the frameworks that can restart.
 
@@ -338,7 +451,6 @@ class ClusterMachine(RuleBasedStateMachine):
         if mine is not None and mine.host.restartable:
             mine.crash()
 
-    @rule(number=st.integers(0, 9))
     def start_framework(self, number: int) -> None:
         """Restart a framework.
 
@@ -348,6 +460,15 @@ class ClusterMachine(RuleBasedStateMachine):
         mine = self._framework(number)
         if mine is not None and not mine.ended and not mine.host.gone:
             mine.start()
+
+    def _own_processes(self) -> list[tuple[SimAgent, ContainerId]]:
+        own_ids = {mine.framework_id for mine in self.sim.own_frameworks}
+        return [
+            (agent, container_id)
+            for agent in self._remaining_agents()
+            for container_id, container in agent.survivors.containers.items()
+            if not container.ended and container.launch.framework_id in own_ids
+        ]
 
     def _remaining_agents(self) -> list[SimAgent]:
         return [agent for agent in self.sim.agents if not agent.host.gone]
@@ -371,6 +492,10 @@ class ClusterMachine(RuleBasedStateMachine):
         if sim is None or sim.world.violation is not None:
             return
 
+        if self._has_mishaps:
+            for _ in range(LAST_GAPS):
+                self.pass_time_after_step()
+            sim.run(self._gap_rng.choice(LAST_WAITS_S))
         sim.run(max(0, MACHINE_FAULTS_S - sim.now_s))
         sim.calm()
 

@@ -32,6 +32,9 @@ MISTAKES = {
     "ignores a lost server": (ENDS, "is_terminal(status.state) and not is_lost(status.state)"),
     "ignores a failed server": (ENDS, f"({ENDS}) and status.state is not TaskState.FAILED"),
     "ignores a killed server": (ENDS, f"({ENDS}) and status.state is not TaskState.KILLED"),
+    "ignores a finished server": (ENDS, f"({ENDS}) and status.state is not TaskState.FINISHED"),
+    "ignores a host that is marked gone": (ENDS, f"({ENDS}) and status.state is not TaskState.GONE_BY_OPERATOR"),
+    "forgets its count": ('self.persist("count", ', "print("),
     "never revives": ("self.revive()", "pass"),
     "never scales down": ("self.count = value", "self.count = max(self.count, value)"),
     "never reconciles": ("self.reconcile(", "print("),
@@ -88,7 +91,7 @@ def search_servers(source: str, examples: int, monkeypatch: pytest.MonkeyPatch) 
 def test_a_mistake_shows_in_the_number_of_servers(mistake: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recording, "current", None)  # or the plugin would judge the example that has failed
 
-    with pytest.raises(AssertionError, match=r"^\[('server\d+'(, )?)*\]"):
+    with pytest.raises(AssertionError, match=r"^wanted \d servers, found \[('server\d+'(, )?)*\]"):
         search_servers(SERVERS.replace(*MISTAKES[mistake]), 100, monkeypatch)
 
 

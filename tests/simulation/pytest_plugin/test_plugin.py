@@ -197,11 +197,16 @@ def test_a_state_machine_that_fails_is_told_too_and_its_steps_are_the_way_back(p
     pytester.makepyfile(
         test_machine="""
 from hypothesis import settings
+from hypothesis.stateful import rule
 from mesos_actor.testing import SIM_SETTINGS, ClusterMachine
 
 
 class Machine(ClusterMachine):
     MASTERS, AGENTS = 1, 1
+
+    @rule()
+    def work(self):
+        self.submit(1, 100)
 
     def teardown(self):
         super().teardown()
@@ -219,7 +224,7 @@ TestMachine.settings = settings(
 
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(
-        ["*state.submit(*", "*Captured simulation call*", "No fault was needed.", "again: by the steps of the *"]
+        ["*state.work(*", "An assertion of the test has failed: *", "No fault was needed.", "again: paste the steps *"]
     )
     (file,) = (pytester.path / ".sim-failures").glob("*.json")
     pytester.runpytest("--sim-replay", str(file)).stderr.fnmatch_lines(

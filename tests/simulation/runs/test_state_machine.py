@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 
 import pytest
 from hypothesis import Phase, seed, settings
-from hypothesis.stateful import invariant, run_state_machine_as_test
+from hypothesis.stateful import invariant, precondition, rule, run_state_machine_as_test
 
 from mesos_actor import Framework, LocalError, Offer, Resources, Status, TaskState, command_task
 from mesos_actor.simulation import recording
-from mesos_actor.testing import SIM_SETTINGS, ActorFailed, ClusterMachine, NotReached, Plan, SimCluster, cluster
+from mesos_actor.testing import SIM_SETTINGS, ActorFailed, ClusterMachine, NotReached, Plan, SimCluster, cluster, faults
 from tests.simulation.workloads import ONE_CPU, One
 
 pytestmark = pytest.mark.slow
@@ -74,6 +74,78 @@ def test_most_examples_meet_a_fault_and_many_an_unreachable_task() -> None:
 
     assert counts["fault"] >= 0.8 * counts["examples"]
     assert counts["unreachable"] >= 0.25 * counts["examples"]
+
+
+def test_most_examples_run_the_authors_rule_and_some_steps_follow_an_unreachable_task() -> None:
+    steps: list[list[TaskState | None]] = []
+
+    class Machine(ClusterMachine):
+        MASTERS = 1
+
+        def make(self, plan: Plan) -> SimCluster:
+            sim = super().make(plan)
+            sim.spawn(Once())
+            self.seen: list[TaskState | None] = []
+            return sim
+
+        @rule()
+        def look(self) -> None:
+            statuses = self.sim.frameworks[0].statuses
+            self.seen.append(statuses[-1].state if statuses else None)
+
+        def teardown(self) -> None:
+            super().teardown()  # raises for an example that hypothesis has given up
+            steps.append(self.seen)
+
+    search(Machine, examples=20)
+
+    assert sum(map(bool, steps)) >= 0.8 * len(steps)  # hypothesis ends a few examples before their first step
+    assert sum(TaskState.UNREACHABLE in states for states in steps) >= len(steps) / 4
+
+
+def test_a_machine_goes_on_while_none_of_its_rules_applies() -> None:
+    class Machine(ClusterMachine):
+        MASTERS = 1
+
+        @precondition(lambda self: False)
+        @rule()
+        def never(self) -> None:
+            raise AssertionError("its precondition is false")
+
+    search(Machine, examples=3)
+
+
+@pytest.mark.parametrize("trouble", ["down", "crash", "crash at sync", "pause", "full disk"])
+def test_a_delivered_value_survives_a_crash(trouble: str) -> None:
+    class Keeps(Framework):
+        failover_timeout_s = 86_400
+
+        def on_start(self) -> None:
+            self.found = self.kept.get("value")
+
+        def on_posted(self, value: bytes) -> None:
+            self.persist("value", value)
+
+    sim = cluster()
+    scheduler = sim.spawn(Keeps)
+    sim.run(1)
+    troubles: dict[str, Callable[[], object]] = {
+        "down": scheduler.crash,
+        "crash": lambda: sim.faults.crash(scheduler.name, at_s=sim.now_s, restart_after_s=5),
+        "crash at sync": lambda: sim.faults.crash_at_sync(
+            scheduler.name, nth=sim.world.plan.asked(faults.DieAtSync(scheduler.name, 0))
+        ),
+        "pause": lambda: sim.faults.pause(scheduler.name, at_s=sim.now_s, for_s=20),
+        "full disk": lambda: sim.faults.fill_disk(scheduler.name, at_s=sim.now_s, for_s=20),
+    }
+    troubles[trouble]()
+
+    scheduler.deliver(b"five")
+    scheduler.crash()
+    scheduler.start()
+    sim.run(1)
+
+    assert scheduler.framework.found == b"five"
 
 
 def test_a_server_may_run_for_ever() -> None:

@@ -96,12 +96,19 @@ def unconfirmed_tasks(agent: AgentEntry, now_us: int) -> list[tuple[FrameworkId,
     found = [
         task
         for task in agent.tasks
-        if task.state is TaskState.STAGING and max(task.updated_us, task.asked_us) <= since_us
+        if (task.state is TaskState.STAGING and max(task.updated_us, task.asked_us) <= since_us)
+        or (task.state is TaskState.DROPPED and _was_unknown_at_kill(agent, task))
     ]
     found.sort(key=lambda task: task.asked_us)
     for task in found[:MAX_DOUBTS]:
         task.asked_us = now_us
     return [(task.framework_id, task.task_id) for task in found[:MAX_DOUBTS]]
+
+
+def _was_unknown_at_kill(agent: AgentEntry, task: TaskEntry) -> bool:
+    """An agent answers the kill of an unknown task without an update id. Nobody can acknowledge that end, so the task
+    stays, and its kill is repeated, until a reconciliation brings an update with an id."""
+    return (task.framework_id, task.task_id) in agent.kills and not task.waiting and not task.reported
 
 
 def idle_executors(agent: AgentEntry) -> list[tuple[FrameworkId, ExecutorId]]:

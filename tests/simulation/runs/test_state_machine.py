@@ -220,6 +220,27 @@ def test_a_scheduler_may_stop_while_no_master_hears_it() -> None:
     assert 60 <= server.end_s <= machine.sim.now_s
 
 
+def test_a_task_that_is_killed_after_its_launch_was_lost_is_forgotten() -> None:
+    class Kills(One):
+        def on_posted(self, value: object) -> None:
+            self.kill("server")
+
+    scheduler = Kills(command_task("server", ["sleep", "100000"], ONE_CPU))
+    sim = cluster(1)
+    sim.run(1)
+    sim.faults.drop("master", "agent0", nth=sim.world.plan.asked(faults.Drop("master", "agent0", 0)))
+    sim.spawn(scheduler)
+    sim.run(1)
+    sim.spawn(One(command_task("later", ["true"], ONE_CPU)))  # or the leader takes the launch to be still on its way
+    sim.run(1)
+    scheduler.post("kill")
+
+    sim.run(60)
+
+    assert sim.frameworks[0].states("server") == [TaskState.DROPPED]
+    assert list(sim.live_tasks()) == []
+
+
 def test_a_server_excuses_no_batch_that_never_ends() -> None:
     machine = begun(One(command_task("server", ["sleep", "100000"], ONE_CPU)))
     machine.submit(tasks=1, milliseconds=100_000_000)

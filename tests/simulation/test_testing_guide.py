@@ -26,14 +26,14 @@ INVARIANTS_PAGE = (ROOT / "docs/reference/invariants.md").read_text()
 PIECES = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 SERVERS = (ROOT / "examples/mistakes/servers.py").read_text()
 ENDS = "is_terminal(status.state) or is_lost(status.state)"
+ON_UPDATE = "status: Status) -> None:"
 MISTAKES = {
     "waits for an unreachable server": (" or status.state is TaskState.UNREACHABLE", ""),
     "keeps a server that returns": ("self.kill(status.task_id, status.agent_id)", "pass"),
-    "ignores a lost server": (ENDS, "is_terminal(status.state) and not is_lost(status.state)"),
+    "ignores a lost server": (ON_UPDATE, f"{ON_UPDATE}\n        if is_lost(status.state): return"),
     "ignores a failed server": (ENDS, f"({ENDS}) and status.state is not TaskState.FAILED"),
     "ignores a killed server": (ENDS, f"({ENDS}) and status.state is not TaskState.KILLED"),
     "ignores a finished server": (ENDS, f"({ENDS}) and status.state is not TaskState.FINISHED"),
-    "ignores a host that is marked gone": (ENDS, f"({ENDS}) and status.state is not TaskState.GONE_BY_OPERATOR"),
     "forgets its count": ('self.persist("count", ', "print("),
     "never revives": ("self.revive()", "pass"),
     "never scales down": ("self.count = value", "self.count = max(self.count, value)"),

@@ -54,8 +54,10 @@ def _check_starts(facts: Facts, sickness: Sickness) -> Iterator[Breach]:
         # A host that stands still neither checks itself nor starts what it has accepted. A reboot does not delay it.
         stalls = facts.troubles(process.host, sickness.start_s, process.start_s, TroubleKind.AWAY)
         since_s = max((sickness.start_s, *(stall.end_s for stall in stalls)))
-        boots_s = [stall.start_s for stall in stalls if stall.is_power_cut and stall.start_s > sickness.start_s]
-        is_known = bool(boots_s) or process.start_s > since_s + sickness.notice_s + IN_FLIGHT_S
+        # A power cut is known only to lie between two readings, so a start between those may have come before the cut.
+        cuts = [stall for stall in stalls if stall.is_power_cut and stall.start_s > sickness.start_s]
+        has_rebooted = any(cut.end_s <= process.start_s for cut in cuts)
+        is_known = has_rebooted or process.start_s > since_s + sickness.notice_s + IN_FLIGHT_S
         if is_known and not process.is_helper and not _has_waited_for_helper(facts, process.job_id, process.task_id):
             text = f"{process.task_id} started on {process.host}, which had been sick since {sickness.start_s:.0f} s"
             yield Breach(Promise.SICK_HOSTS_REST, process.start_s, text)

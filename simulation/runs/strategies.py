@@ -61,17 +61,17 @@ MACHINE_FAULTS_S = 60
 """For how long a state machine's plan draws faults. Each example lasts at least this long."""
 STEP_GAPS_S = (0, 0.01, 1, 5, 15, 40, 40)
 """The most time until a state machine's next step. Some steps race each other; in 40 s a host becomes unreachable."""
-MISHAP_DELAYS_S = (0, 0.002, 0.1, 2)
-"""The time before a mishap. The short ones strike the launches and kills that a step has just caused."""
-MISHAP_COUNTS = (0, 1, 1, 2)
-"""Of the mishaps after one step. The second may strike while the first keeps the scheduler down."""
+FAULT_DELAYS_S = (0, 0.002, 0.1, 2)
+"""The time before a fault. The short ones strike the launches and kills that a step has just caused."""
+FAULT_COUNTS = (0, 1, 1, 2)
+"""Of the faults after one step. The second may strike while the first keeps the scheduler down."""
 OUTAGES_S = (0.05, 1, 10, 40)
 ISOLATIONS_S = (40, 100, 400)
 """A task is unreachable after 30 s. It returns before or after its scheduler has given up waiting."""
 ANY_UPDATE_CHANCE = 0.25
 """That the next step comes right after the next update. An update UNREACHABLE always brings the next step."""
 LAST_GAPS = 3
-"""After the last step, so that mishaps also strike what no later step can repair."""
+"""After the last step, so that faults also strike what no later step can repair."""
 LAST_WAITS_S = (0, 120, 420)
 """Before the faults end, so that the last outages can outlast a scheduler's patience."""
 STEADY_WITHIN_S = 60
@@ -220,11 +220,12 @@ def _cancel_abandoned_jobs(sim: SimCluster) -> None:
 
 class ClusterMachine(RuleBasedStateMachine):
     """Runs your rules on a simulated cluster under a random fault plan, and checks the invariants throughout. After
-    each step up to two mishaps strike, and up to 40 s pass. An example lasts at least until the plan's minute is over.
+    each step up to two faults strike, and up to 40 s pass. An example lasts at least until the plan's minute is over.
     Finally faults end, and all work must complete.
 
-    The mishaps are the methods from `submit` to `start_framework`, drawn from the plan's seed. They are no rules, so
-    that hypothesis spends every step on yours. Override a method with one that does nothing to leave its mishap out.
+    The faults between steps are the methods from `submit` to `start_framework`, drawn from the plan's seed. They are no
+    rules, so that hypothesis spends every step on yours. Override a method with one that does nothing to leave its
+    fault out.
 
     Subclass it and add rules of your own; `self.sim` is the cluster. `make` builds the cluster; override it to add your
     frameworks. At the end the batches of `submit` must be done, and only tasks of your own frameworks may still run.
@@ -240,7 +241,7 @@ class ClusterMachine(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self._gap_rng = random.Random(0)
-        self._has_mishaps = False
+        self._injects_faults = False
         self._unrelated_error = sys.exception()
 
     def __init_subclass__(cls) -> None:
@@ -269,20 +270,20 @@ class ClusterMachine(RuleBasedStateMachine):
         if recording.current is not None:
             recording.current.machine = f"{type(self).__module__}.{type(self).__qualname__}"
         self._gap_rng.seed(repr(plan))
-        self._has_mishaps = any(isinstance(fault, RandomFaults) and fault.max_faults for fault in plan.faults())
+        self._injects_faults = any(isinstance(fault, RandomFaults) and fault.max_faults for fault in plan.faults())
         self.sim = self.make(plan)
 
     @invariant()
     def pass_time_after_step(self) -> None:
-        """Let mishaps strike, and advance virtual time. This is an invariant because hypothesis runs those after every
+        """Let faults strike, and advance virtual time. This is an invariant because hypothesis runs those after every
         step, while it leaves rules out of many examples."""
         rng = self._gap_rng
-        # Hypothesis tries each plan with several series of steps. This gives each series other mishaps.
+        # Hypothesis tries each plan with several series of steps. This gives each series other faults.
         rng.seed(f"{rng.random()} {[len(mine.statuses) for mine in self.sim.own_frameworks]}")
 
-        for _ in range(rng.choice(MISHAP_COUNTS) if self._has_mishaps else 0):
-            self.sim.run(rng.choice(MISHAP_DELAYS_S))
-            kind, strike = rng.choice(list(self._draw_mishaps().items()))
+        for _ in range(rng.choice(FAULT_COUNTS) if self._injects_faults else 0):
+            self.sim.run(rng.choice(FAULT_DELAYS_S))
+            kind, strike = rng.choice(list(self._draw_faults().items()))
             if currently_in_test_context():
                 note(f"# at {self.sim.now_s:.3f} s: {kind}")
             strike()
@@ -299,8 +300,8 @@ class ClusterMachine(RuleBasedStateMachine):
         with suppress(NotReached):
             self.sim.until(has_arrived, within_s)
 
-    def _draw_mishaps(self) -> dict[str, Callable[[], None]]:
-        """Return each kind of mishap, with its victim and its length drawn for this moment."""
+    def _draw_faults(self) -> dict[str, Callable[[], None]]:
+        """Return each kind of fault, with its victim and its length drawn for this moment."""
         rng = self._gap_rng
         sim = self.sim
         number = rng.randrange(60)
@@ -366,7 +367,7 @@ class ClusterMachine(RuleBasedStateMachine):
         self.sim.play([RunJob(0, sleepers(tasks, milliseconds / 1_000), attached=True)])
 
     def inject(self, fault: faults.Timed) -> None:
-        """Add the fault of a mishap to the plan, such as a power cut or a drain.
+        """Add a fault to the plan, such as a power cut or a drain.
 
         Args:
             fault: A value of `mesos_actor.testing.faults`.
@@ -492,7 +493,7 @@ class ClusterMachine(RuleBasedStateMachine):
         if sim is None or sim.world.violation is not None:
             return
 
-        if self._has_mishaps:
+        if self._injects_faults:
             for _ in range(LAST_GAPS):
                 self.pass_time_after_step()
             sim.run(self._gap_rng.choice(LAST_WAITS_S))

@@ -1,4 +1,4 @@
-"""Everything that the leading master (master.py) does, in one part for each subject.
+"""The package of the leading master's parts: one part for each subject that the leader (master.py) handles.
 
 `leader_term.py` creates the tables and the parts anew for each term, because only the leader has state. State that
 outlives the leader is stored in the registry (raft/). Each line below may import the lines above it:

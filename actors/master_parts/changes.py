@@ -1,4 +1,4 @@
-"""Watchers: clients that replicate the cluster state receive its changes in batches.
+"""The leader's change feed, which sends batches of changes to watchers: the clients that replicate the cluster state.
 
 A watcher has one request pending at a time, so a slow watcher gets larger batches and is never overloaded. The pause
 between two replies grows with the batch size: a busy master spends little of its time on watchers, and an idle master
@@ -41,34 +41,40 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_ROWS = 400
-"""Rows of one message: about a millisecond's work."""
+"""The most rows in one message to a watcher: about a millisecond's work."""
 MAX_PAGE_BYTES = 1 << 20
-"""The rows of one message exceed this size by at most one row."""
+"""The size limit of one message to a watcher, which its rows exceed by at most one row."""
 MAX_DEMANDS = 5
+"""The most demands of one framework that are sent to watchers."""
 MAX_COMMAND = 1_000
 """Limit on the characters sent of an executor's command."""
 _encode = msgspec.msgpack.Encoder().encode
 MAX_WATCHERS = 100
-"""Enough for the gateway of each master, and for some watchers of operators."""
+"""The most watchers of the change feed: enough for the gateway of each master, and for some watchers of operators."""
 MAX_CLIENT_WATCHERS = 50
+"""The most watchers that have a client's key."""
 MAX_PER_CLIENT = 4
-"""Of those, the ones with a client's key, and with the same key. A further one replaces that key's least recent."""
+"""The most watchers with the same client key. A further one replaces that key's least recent."""
 MAX_NOTES = 100_000
 """Limit on changes buffered for a watcher. A watcher that lags further starts again with a snapshot."""
 MAX_PAST_FRAMEWORKS = 1_000
-"""A client's watcher starts again once it has been sent this many more frameworks than the leader has."""
+"""The most frameworks that a client's watcher is sent beyond the number that the leader has, before it starts again
+with a snapshot.
+"""
 NOTES_PER_MESSAGE = 4_000
 """Limit on log entries read for one message."""
 AWAY_US = 60 * SECOND_US
-"""A watcher that sends no request for this long is dropped."""
+"""The time without a request after which a watcher is dropped."""
 MIN_PAUSE_US = 1_000
+"""The shortest pause between two rounds of replies to watchers."""
 MAX_PAUSE_US = 50_000
+"""The longest pause between two rounds of replies to watchers."""
 PAUSE_PER_NOTE_US = 100
 """Pause between two messages, per change in the previous message."""
 
 
 class Rows:
-    """Builds the rows. `conditions` are the masters' conditions."""
+    """A builder of the rows that the change feed sends to watchers. `conditions` are the masters' conditions."""
 
     def __init__(self, tables: TermTables, conditions: Conditions) -> None:
         self.cluster = tables.cluster
@@ -253,11 +259,11 @@ class _Watcher(msgspec.Struct, eq=False):
     client: str
     """The principal, unless it has the cluster's key."""
     access_digest: str
-    """The access table by which its copy was filtered."""
+    """The digest of the access table by which the watcher's snapshot was filtered."""
     copy: list[Changed] = []
     """The keys of the initial snapshot, until it has been sent."""
     principal: str = ""
-    """That of the latest request."""
+    """The principal of the watcher's latest request."""
     asked: OperationId = OperationId("")
     """The id of the latest request."""
     heard_us: int = 0
@@ -267,7 +273,9 @@ class _Watcher(msgspec.Struct, eq=False):
 
 
 class Watchers(TermPart):
-    """Replies to each Watch when there are changes to send."""
+    """The leader's part that serves the change feed: it replies to each Watch request when there are changes
+    to send.
+    """
 
     def __init__(self, tables: TermTables, operators: Operators) -> None:
         super().__init__(tables)

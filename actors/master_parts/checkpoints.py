@@ -1,4 +1,5 @@
-"""The leader's part in checkpoints: finds them, and has the agents copy them for a launch or out of a drained host.
+"""The leader's handling of tasks' checkpoints: finds them, and has the agents copy them for a launch or out of a
+drained host.
 
 state/checkpoint_rules.py has the rules. The files go from agent to agent, like those of volumes. Everything here
 follows from the agents' reports, so a new leader begins unfinished copies anew.
@@ -47,17 +48,20 @@ from mesos_actor.protocol.resources.bundle import MIB
 from mesos_actor.protocol.senders import Sender
 
 TIMER = "checkpoints"
+"""The name of the timer for the pass that advances the copies of checkpoints."""
 PASS_US = 100_000
+"""The interval between passes while checkpoints are being copied."""
 PATIENCE_US = 20 * SECOND_US
 """How long a launch holds its resources while a host that it needs is silent. It then goes back to the queue."""
 RETRY_US = 60 * SECOND_US
-"""A host that could not take a drained host's part is asked again after this time."""
+"""The delay before a host that could not take a drained host's checkpoint part is asked again."""
 MAX_COPIES_PER_AGENT = 4
+"""The most copies of checkpoint parts that one agent sends or receives at a time."""
 FIRST_RELEASE = Release(0, 7)
-"""Older agents know no checkpoints."""
+"""The first release whose agents support checkpoints."""
 
 _Attempt = tuple[str, int, FrameworkId, str]
-"""Its key and number, its job, and its Unix user."""
+"""The identity of an attempt: its key and number, its job, and its Unix user."""
 
 
 class _Heard(msgspec.Struct):
@@ -68,7 +72,9 @@ class _Heard(msgspec.Struct):
 
 
 class _Copy(msgspec.Struct, eq=False):
-    """One part on its way to `target`. `move_id` is also the version of its directory there."""
+    """The transfer of one checkpoint part to the agent `target`. `move_id` is also the version of its
+    directory there.
+    """
 
     source: Holding
     target: AgentId
@@ -80,10 +86,12 @@ class _Copy(msgspec.Struct, eq=False):
 
 
 class _Handover(msgspec.Struct):
-    """The way of a checkpoint to all hosts of one attempt."""
+    """The transfer of a checkpoint to all hosts of one attempt."""
 
     round: int
-    """Only reports that answer a later round are known to be newer than the launch."""
+    """The last round of steps that was sent to the agents before the handover began. Only reports that answer a later
+    round are known to be newer than the launch.
+    """
     since_us: int
     #: For each host of the attempt, the parts that it needs. None until all hosts concerned have reported.
     copies: dict[AgentId, list[_Copy]] | None = None
@@ -99,7 +107,9 @@ class _Handover(msgspec.Struct):
 
 
 class Checkpoints(TermPart):
-    """A pass follows each report, and is repeated while anything is on its way."""
+    """The leader's part that directs the copying of checkpoints between agents. A pass follows each agent's report, and
+    is repeated while any copy is in progress.
+    """
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)
@@ -158,7 +168,7 @@ class Checkpoints(TermPart):
         return heard.report
 
     def _is_heard(self, agent_id: AgentId) -> bool:
-        """Whether all parts of the agent are known."""
+        """Whether the leader knows all checkpoint parts that the agent has."""
         agent = self._connected(agent_id)
         return agent is not None and (not agent.has_checkpoints or self._report_of(agent_id) is not None)
 
@@ -173,7 +183,7 @@ class Checkpoints(TermPart):
     # -- finding a checkpoint
 
     def query(self, view: View, match: Mapping[str, str], _after: int) -> Iterator[Candidate]:
-        """The source of the query that a scheduler repeats while an instance with a checkpoint waits."""
+        """Yield the rows of the query that a scheduler repeats while an instance with a checkpoint waits."""
         try:
             checkpoint = msgspec.json.decode(match.get("checkpoint", ""), type=Checkpoint)
         except msgspec.DecodeError as error:
@@ -419,7 +429,9 @@ class Checkpoints(TermPart):
         return all(self.cluster.agents[twin.agent_id].drain is not None for twin in twins)
 
     def _evacuate(self, ctx: Context, holding: Holding, copy: _Copy | None) -> str | None:
-        """Returns None while the part is being copied, and otherwise why a job would lose it with its host."""
+        """Copy a part off a drained host. Returns None while the part is being copied, and otherwise why a job would
+        lose it with its host.
+        """
         part = holding.part
         if copy is None:
             target = self._choose_target(part)
@@ -446,7 +458,9 @@ class Checkpoints(TermPart):
         return None
 
     def _choose_target(self, part: HeldPart) -> AgentId | None:
-        """Lasting hosts come first. Ephemeral ones take nothing of ended jobs, which would wander among them."""
+        """Choose the agent that takes a drained host's checkpoint part. Lasting hosts come first. Ephemeral ones take
+        nothing of ended jobs, which would wander among them.
+        """
         hosts = [
             agent
             for agent in self.cluster.agents.values()

@@ -19,10 +19,10 @@ R = TypeVar("R")
 Chunks = Generator[None, Context, R]
 """A generator that ends each chunk with `ctx = yield`, and so resumes with the context of the new turn."""
 Subject = tuple[Literal["join", "lose", "remove"], AgentId | FrameworkId]
-"""An agent that registers or that is lost; a framework that is removed."""
+"""The subject of chunked work: an agent that registers or is lost, or a framework that is removed."""
 
 TASKS_PER_CHUNK = 2_000
-"""Tasks handled in one turn; takes 10 to 20 ms."""
+"""The most tasks that one turn of chunked work handles; takes 10 to 20 ms."""
 PAUSE_US = 5_000
 """Pause between two chunks, in which other messages are handled."""
 
@@ -31,7 +31,7 @@ TIMED_OUT = "failover timeout"
 
 
 class ChunkedWork(TermPart):
-    """The work in progress, by subject."""
+    """The leader's part that runs long work on an agent's or a framework's tasks, one chunk per turn."""
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)

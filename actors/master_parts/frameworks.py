@@ -1,4 +1,4 @@
-"""Frameworks: subscription, failover, deadlines for coming back, and removal.
+"""The master's handling of frameworks: subscription, failover, deadlines for reconnecting, and removal.
 
 Unlike in Mesos, frameworks and their failover deadlines are in the registry, so they survive the master (MESOS-1719,
 MESOS-4659). Source otherwise: Mesos src/master/master.cpp `subscribe`, `_failoverFramework`, `removeFramework`.
@@ -62,7 +62,7 @@ NEW_KEYS_GRACE_US = 30 * SECOND_US
 
 
 class Frameworks(TermPart):
-    """Frameworks: subscription, failover, disconnection and removal."""
+    """The leader's part that handles the subscription, failover, disconnection and removal of frameworks."""
 
     def __init__(
         self,
@@ -280,7 +280,7 @@ class Frameworks(TermPart):
         return framework.job is not None or not self.cluster.access.may_use_role(framework.info.principal, DEFAULT_ROLE)
 
     def _bounds(self, owner: Principal) -> tuple[int, int]:
-        """How many frameworks, and how many bytes of records, `owner` may have; 0: no bound."""
+        """Return the most frameworks, and the most bytes of records, that `owner` may have; 0: no bound."""
         if owner in TRUSTED:
             return 0, 0
         return self.settings.max_frameworks_per_principal, self.settings.max_registry_bytes_per_principal
@@ -600,7 +600,9 @@ class Frameworks(TermPart):
 
 
 def _is_hosted(framework: FrameworkEntry) -> bool:
-    """Whether the cluster starts its scheduler. Each leader tries that anew, so no deadline is persisted."""
+    """Whether the cluster itself starts the framework's scheduler. Each leader tries that anew, so no deadline is
+    persisted.
+    """
     return framework.job is not None and framework.job.is_complete
 
 
@@ -611,7 +613,7 @@ def _owner(request: PendingRequest, message: Subscribe) -> Principal:
 
 
 def _discovery_name(info: FrameworkInfo) -> tuple[object, ...]:
-    """What decides the framework's names in service discovery."""
+    """Return the values that determine the framework's names in service discovery."""
     return info.name, info.roles[:1], info.labels.get(KIND_LABEL)
 
 

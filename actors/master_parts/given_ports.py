@@ -1,4 +1,4 @@
-"""Tells agents where services are, and keeps each port that it has told from all other jobs.
+"""Sends services' addresses to agents, and reserves each port that was given out, so that no other job gets it.
 
 A task may use an address for as long as it runs, also while the service is stopped. So that the address never leads to
 another job's task:
@@ -39,9 +39,11 @@ from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.senders import Sender
 
 ROUND_US = 5 * SECOND_US
-"""A port is freed a round after the last answer without it, which gives a proxy time to read its new file."""
+"""The interval between rounds, in which the leader asks agents which given ports they still know. A port is freed a
+round after the last answer without it, which gives a proxy time to read its new file.
+"""
 MAX_ADDRESSES = 20_000
-"""The ports that are kept for one service, whose record must fit into a message."""
+"""The most ports that are kept for one service, whose record must fit into a message."""
 
 
 class _Service(msgspec.Struct):
@@ -49,12 +51,12 @@ class _Service(msgspec.Struct):
 
     addresses: set[str] = set()
     known_on: dict[AgentId, dict[str, int]] = {}
-    """Agent -> each address that it may know -> the round in which it was last told."""
+    """Agent -> each address that it may know -> the round in which the address was last sent."""
     identities: dict[FrameworkId, set[str]] = {}
     """Job -> the addresses of its instances with volumes."""
     stored_addresses: set[str] = set()
     stored_agents: set[AgentId] = set()
-    """What the registry has, whether or not the write that is under way succeeds."""
+    """The agents that the registry's record has, whether or not the write that is under way succeeds."""
     is_changed: bool = False
     """Whether another write is needed."""
 
@@ -62,11 +64,13 @@ class _Service(msgspec.Struct):
 class _Answer(NamedTuple):
     message: ServiceEndpoints
     addresses: dict[str, set[str]]
-    """Those that the message tells, by owner."""
+    """The addresses in the message, by owner."""
 
 
 class GivenPorts(TermPart):
-    """It has no timer while no task names a service, and no instance with a volume has a port."""
+    """The leader's part that gives services' addresses to agents, and keeps those ports from other jobs. It has no
+    timer while no task names a service, and no instance with a volume has a port.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers) -> None:
         super().__init__(tables)
@@ -155,7 +159,7 @@ class GivenPorts(TermPart):
                 yield port_owner(framework.info), f"{endpoint.host}:{number}"
 
     def _keep(self, ctx: Context, owner: str, addresses: set[str], agent_id: AgentId) -> set[str]:
-        """Note that the agent is told these addresses. Returns those that are kept: all, up to MAX_ADDRESSES."""
+        """Record that these addresses are sent to the agent. Returns those that are kept: all, up to MAX_ADDRESSES."""
         service = self._services.setdefault(owner, _Service())
         is_new = self._add(owner, addresses) or agent_id not in service.known_on
         kept = addresses & service.addresses
@@ -261,7 +265,7 @@ class GivenPorts(TermPart):
 
     @after_refusal(SetGivenPorts)
     def refused(self, _ctx: Context, operation: Operation, _refused: ProposalRefused) -> bool:
-        """A later round tries again."""
+        """Handle a refused write of given ports, which a later round retries."""
         assert isinstance(operation.command, SetGivenPorts)
         self._services[operation.command.record.owner].is_changed = True
         return True

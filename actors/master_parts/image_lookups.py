@@ -1,4 +1,5 @@
-"""Finds the digest that an image's tag names now, for a client that pins it in a job; and pulls a service's next image.
+"""The leader's handling of container images: resolves a tag to its current digest, for a client that pins it in a job;
+and pulls a service's next image.
 
 An agent asks the image's registry, since the client may neither reach that nor know the login. Nothing is stored: the
 client repeats its request until there is a result, so a new leader simply begins again.
@@ -33,30 +34,40 @@ from mesos_actor.protocol.validation.image_reference import is_digest, is_in_san
 from mesos_actor.protocol.validation.mounts import MAX_DATA_PATHS
 
 MAX_LOOKUPS = 1_000
+"""The most image lookups and pulls that the leader tracks at a time."""
 ANY_TASK = Resources.parse("cpus:0.001")
+"""The resources of a minimal task, used to find the hosts that meet a lookup's constraints."""
 MAX_HOSTS = 3
-"""The agents that are asked, one after the other, until one has an answer."""
+"""The most agents that are asked to resolve an image's tag, one after the other, until one has an answer."""
 MAX_COMPARISONS = 20_000
-"""Of hosts with constraints, for one request."""
+"""The most comparisons of hosts with constraints for one request to resolve an image."""
 ANSWER_US = 10 * SECOND_US
+"""How long an agent has to resolve an image's tag, before the next agent is asked."""
 MAX_ASKED = 4
-"""The lookups of one team that an agent works on at a time. Others wait here, where ANSWER_US does not run yet."""
+"""The most image lookups of one team that an agent works on at a time. Others wait here, where ANSWER_US does not run
+yet.
+"""
 REPEAT_PULL_US = 4 * SECOND_US
-"""Each repeat of the request keeps the pull going, and is answered with its progress."""
+"""The interval at which the request to pull an image is repeated to its agent. Each repeat keeps the pull going, and is
+answered with its progress.
+"""
 FORGET_US = 60 * SECOND_US
+"""How long the leader remembers an image lookup after its start, or a pull after it was last polled."""
 
 
 class _Lookup(msgspec.Struct):
     request: LookUpImage
     agents: list[AgentId]
-    """Those that have not failed. The first was asked at `asked_us`, unless that is None."""
+    """The agents that have not failed to resolve the tag. The first was asked at `asked_us`, unless that is None."""
     began_us: int
     asked_us: int | None = None
     digest: str = ""
     data_paths: tuple[str, ...] = ()
     error: str = "no host that could run the image is connected"
     denial: str = ""
-    """It counts only if no other host finds the tag: each agent may have logins of its own."""
+    """The error of a host that was denied the image. It counts only if no other host finds the tag: each agent may have
+    logins of its own.
+    """
 
     def give_up_agent(self, error: str) -> None:
         del self.agents[0]
@@ -72,7 +83,7 @@ class _Pull(msgspec.Struct):
     answer: ImageLookedUp | None = None
     progress: str = ""
     has_advanced: bool = False
-    """Since the scheduler's last request."""
+    """Whether the pull has made progress since the scheduler's last request."""
 
 
 class _PullAnswer(NamedTuple):
@@ -82,7 +93,9 @@ class _PullAnswer(NamedTuple):
 
 
 class ImageLookups(TermPart):
-    """The lookups whose clients have not fetched the result yet."""
+    """The leader's part that has agents resolve image tags and pull images. It keeps each lookup until the client has
+    fetched the result.
+    """
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)
@@ -127,7 +140,7 @@ class ImageLookups(TermPart):
         return self.cluster.access.is_full_for(ctx.principal, len(askers), MAX_LOOKUPS, askers)
 
     def _begin(self, ctx: Context, message: ResolveImage) -> _Lookup:
-        """Raises InvalidInput."""
+        """Begin the lookup of an image's tag. Raises InvalidInput."""
         request = self._make_request(ctx.principal, message.role, message.container)
         if parse_image_reference(message.container.image).is_on_disk:
             raise InvalidInput("image: is in no registry")
@@ -135,7 +148,9 @@ class ImageLookups(TermPart):
         return _Lookup(request, list(islice(self._suitable_agents(message), MAX_HOSTS)), ctx.now_us)
 
     def _make_request(self, principal: Principal, role: Role, container: ContainerSpec) -> LookUpImage:
-        """Raises InvalidInput unless the asker could launch this image in this role."""
+        """Return the request for the agent that is to look up or pull an image. Raises InvalidInput unless the asker
+        could launch this image in this role.
+        """
         names = [container.pull_secret] if container.pull_secret else []
         secrets: dict[str, SecretValue] = {}
         problem = (
@@ -151,7 +166,9 @@ class ImageLookups(TermPart):
         return LookUpImage(self.term.number, lookup_id, principal, role, container, tuple(secrets.values()))
 
     def _suitable_agents(self, message: ResolveImage) -> Iterator[AgentId]:
-        """Only a host that the task could run on gets its login."""
+        """Return the agents that may be asked. Only a host that the task could run on gets the image
+        registry's login.
+        """
         request = ResourceRequest.of(Demand(message.role, ANY_TASK, 1, constraints=message.constraints))
         agents = (
             agent for agent in self.cluster.agents.values() if agent.image_types and agent.connected and agent.ready
@@ -202,7 +219,9 @@ class ImageLookups(TermPart):
         ctx.send(framework.address, OperationResult(message.operation_id, ok=not reason, reason=reason, text=text))
 
     def _advance_pull(self, ctx: Context, framework: FrameworkEntry, message: PullImage) -> _PullAnswer:
-        """Raises InvalidInput if the host cannot get the image."""
+        """Begin or continue the pull of a service's next image. Raises InvalidInput if the host cannot get
+        the image.
+        """
         agent = self.cluster.agents.get(message.agent_id)
         if agent is None or not agent.connected:
             return _PullAnswer("pending")
@@ -236,7 +255,7 @@ class ImageLookups(TermPart):
         return _PullAnswer(reason, pull.progress)
 
     def _begin_pull(self, framework: FrameworkEntry, role: Role, message: PullImage) -> _Pull:
-        """Raises InvalidInput."""
+        """Begin the pull of an image on one host. Raises InvalidInput."""
         owner = framework.info.principal
         user = message.user or framework.info.user
         problem = self.cluster.access.user_error(owner, user or AGENT_USER, role)

@@ -1,4 +1,4 @@
-"""Kill requests from frameworks and operators.
+"""The master's handling of requests to kill tasks, from frameworks and operators.
 
 A framework resends a kill to the next leader. An operator retries until it gets a reply, which is sent when the agent
 has confirmed the request. Source: Mesos src/master/master.cpp `kill`.
@@ -29,14 +29,15 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 MAX_REQUESTS = 1_000
-"""Limit on pending requests; further ones are refused. A client gets half of what others leave."""
+"""The most pending kill requests; further ones are refused. A client gets half of what others leave."""
 PATIENCE_US = 3_000_000
 """Timeout for the agent's confirmation; after it, the request is reported to the operator as unconfirmed."""
 MAX_NAMED = 20
-"""Limit on frameworks listed in one reply."""
+"""The most frameworks that one reply to a kill request lists."""
 LOOK_US = 300_000
-"""Interval at which pending requests are checked."""
+"""The interval at which pending kill requests are checked."""
 ENDING = TERMINAL | {TaskState.KILLING}
+"""The states of a task that has ended or is being killed."""
 
 
 # Operators' kill requests that no agent has confirmed yet. Pure.
@@ -58,7 +59,7 @@ class KillRequest(msgspec.Struct):
 
 
 class KillRequests:
-    """The pending kill requests."""
+    """A table of the operators' pending kill requests."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
@@ -96,7 +97,7 @@ class KillRequests:
 
 
 class Kills(TermPart):
-    """Handles kill requests from frameworks and operators."""
+    """The leader's part that handles requests to kill tasks, from frameworks and operators."""
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)
@@ -147,7 +148,9 @@ class Kills(TermPart):
             ctx.send(address, SetTimeLimits(framework.framework_id, tuple(part.items())))
 
     def _cap_time_limit(self, framework: FrameworkEntry, task: TaskEntry, limit_ms: int) -> int:
-        """A task that was launched before the operator lowered the maximum may keep what it has."""
+        """Cap a task's new time limit at the operator's maximum. A task that was launched before the operator lowered
+        the maximum may keep what it has.
+        """
         limits = self.cluster.time_limits
         present_ms = task.summary.max_completion_ms
         if not present_ms or not limits.binds(framework):

@@ -1,4 +1,4 @@
-"""Launches: validates the tasks of accepted offers and sends them to the agents.
+"""The master's handling of launches: validates the tasks of accepted offers and sends them to the agents.
 
 A launch has two steps. `validate` changes nothing and returns a `LaunchPlan`; `commit` enters the plan's tasks and
 sends them. So a gang can validate all its launches before it commits the first.
@@ -53,10 +53,13 @@ from mesos_actor.protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, T
 from mesos_actor.protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
 
 TASKS_PER_TURN = 250
-"""Tasks of one accept that are validated and launched in one turn."""
+"""The most tasks of one accept that are validated and launched in one turn."""
 FEW_TASKS = 4
-"""The resources of a launch with more tasks are subtracted together."""
+"""The most tasks of a launch whose resources are subtracted one by one. Those of a larger launch are subtracted
+together.
+"""
 OFFER_AGE_MS = 2_000
+"""The margin by which a task's time limit may exceed its host's remaining time, to allow for the age of the offer."""
 OPERATION_COST = 50
 """The work of one resource operation, in tasks. It grows with the agent's reservations."""
 
@@ -79,11 +82,11 @@ class _Grant(msgspec.Struct, eq=False):
     array: Launch | None = None
     """The present launch, if it has `queued_indexes`."""
     queued_indexes: ranges.Ranges = ()
-    """Those of them that were sent to the agent."""
+    """The launch's `queued_indexes` that were sent to the agent."""
 
 
 class _Rejection(msgspec.Struct, eq=False):
-    """Why an accept launches nothing, and the agent it was about, as far as that is known."""
+    """The reason why an accept launches nothing, and the agent it was about, as far as that is known."""
 
     agent_id: AgentId
     reason: Reason
@@ -93,14 +96,16 @@ class _Rejection(msgspec.Struct, eq=False):
 
 
 class _Outcome(msgspec.Struct, gc=False):
-    """How many tasks of a launch were refused, and why the first of them was."""
+    """The result of a launch: how many of its tasks were refused, and why the first of them was."""
 
     refused: int = 0
     problem: str = ""
 
 
 class LaunchPlan:
-    """Which tasks of one launch start and which are refused, and what they leave of the offered resources."""
+    """The result of validating one launch: the tasks that start, those that are refused, and the offered resources that
+    are left.
+    """
 
     def __init__(self, offered: Resources, executors: dict[ExecutorId, ExecutorInfo], task_count: int) -> None:
         self.tasks: dict[TaskId, Task] = {}
@@ -157,7 +162,9 @@ class LaunchPlan:
 
 
 class Launches(TermPart):
-    """Validates accepts and launches or refuses their tasks. Large accepts are processed in chunks."""
+    """The leader's part that validates accepted offers, and launches or refuses their tasks. Large accepts are
+    processed in chunks.
+    """
 
     def __init__(
         self, tables: TermTables, sessions: Sessions, offers: Offers, operations: ResourceOperations, job_keys: JobKeys

@@ -73,7 +73,9 @@ PARTS: tuple[type, ...] = tuple(TermPart.__subclasses__())
 
 
 class LeaderTerm:
-    """The leader's state. Its scheduler core and tables start empty; `load` adds the registry's records."""
+    """The leading master's state for one term: its tables, its scheduler core and its parts. Its scheduler core and
+    tables start empty; `load` adds the registry's records.
+    """
 
     def __init__(
         self,
@@ -185,7 +187,9 @@ class LeaderTerm:
         )
 
     def _audit_of(self, request: PendingRequest) -> AppendAudit | None:
-        """The auditor writes through the registry client, so that client is created first and asks here."""
+        """Return the audit line of a request. The auditor writes through the registry client, so that client is created
+        first and asks here.
+        """
         return self.auditor.audit_of(request)
 
     def load(self, ctx: Context, message: Leading) -> Iterator[None]:

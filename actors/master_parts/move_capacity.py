@@ -1,4 +1,4 @@
-"""The capacity on a move's target for the tasks that follow the volumes.
+"""Functions that check and keep capacity on the target host of a volume move, for the tasks that follow the volumes.
 
 The target may be full of batch tasks. The services' capacity is kept as those end (scheduling/kept_capacity.py), and
 the services stop only when all of it is there. The move's record has the capacity, so a new leader keeps it too.

@@ -1,4 +1,6 @@
-"""A service's instance runs only where its volume is. So a move to a host that its constraints forbid would stop it."""
+"""The check that a volume's move respects its service's placement constraints. An instance runs only where its volume
+is, so a move to a forbidden host would stop the instance.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Offers: creates, sends, expires and rescinds them, and handles declines, revives, suppressions and demand.
+"""The master's handling of resource offers: creates, sends, expires and rescinds them, and handles declines, revives,
+suppressions and demand.
 
 An event (freed resources, a revive) triggers allocation in the same turn; the batch run is only for expired filters.
 Source: Mesos src/master/master.cpp `offer`, `decline`, `revive`, `suppress`.
@@ -36,38 +37,42 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation import rules as validation
 
 MAX_OFFERS_PER_MESSAGE = 500
+"""The most offers in one message to a framework. Further offers are sent in additional messages."""
 MAX_RESERVED_OFFERS_PER_MESSAGE = 100
-"""Further offers for the same framework are sent in additional messages. The second limit applies once there are
-dynamic reservations, which add up to MAX_ROLE_BYTES to an offer."""
+"""The most offers in one message once there are dynamic reservations, which add up to MAX_ROLE_BYTES to an offer."""
 DECLINES_PER_TURN = 1_000
 """Limit on offers that one message declines per turn; the rest follow in the next. Expiry has the same limit."""
 MAX_LATE = 100
+"""The most long-unanswered offers that one batch run considers for rescinding."""
 MAX_CLAIMANTS = 10_000
-"""A batch stops after checking this many unanswered offers or competing frameworks; the next one continues."""
+"""The most unanswered offers or competing frameworks that one batch run checks; the next run continues."""
 BACKOFF_TURN_US = 1_000_000
 """Offer timeout for a framework in doubt (scheduling/offers/backoff.py). For others, see `offer_patience_ms`."""
 EXTENDED_CHECK_US = 1_000_000
 """Interval of the checks of offers whose timeout is extended, because the leader has been behind."""
 MAX_CHECKED_AGENTS = 100
-"""Agents on offer that are compared with a framework's constraints. The rest count as suitable."""
+"""The most agents on offer that are compared with a framework's constraints. The rest count as suitable."""
 WITHHELD_US = 1_000_000
 """How long resources withheld from a framework in doubt are not allocated to it again."""
 SLOW_HOST_DELAY_US = DEFAULT_REFUSE_MS * 1_000 + WITHHELD_US
 """How long a host with a slow disk is kept from a user's framework. The hosts that it has declined return before."""
 MAX_FIRST_OFFERS = 1_000
-"""Offers to which `first_offer_patience_ms` applies at one time; older ones have `offer_patience_ms`."""
+"""The most offers to which `first_offer_patience_ms` applies at one time; older ones have `offer_patience_ms`."""
 FIRST_OFFERS_CHECK_US = 100_000
 """Interval of the checks whether somebody waits for an offer to a framework that has never answered."""
 MIN_FILTER_WAIT_US = 1_000
-"""Filters that expire within this interval are handled together."""
+"""The interval within which expiring offer filters are handled together."""
 LEFTOVER_REFUSE_US = 100_000
-"""The filter for an offer without CPUs that is declined without one. Otherwise the memory that is left on a full agent
-would go back and forth ten times after every launch. A filter does not delay resources that are freed meanwhile."""
+"""The duration of the filter for an offer without CPUs that is declined without a filter. Otherwise the memory that is
+left on a full agent would go back and forth ten times after every launch. A filter does not delay resources that are
+freed meanwhile.
+"""
 CLAIMS_PASS_US = 100_000
 """Time from a declaration of demand to the pass of sharing/preemption.py, and between passes while there are claims."""
 RETURN_PATIENCE_US = 3_000_000
+"""How long a new leader waits for the next running job to declare its demand, before it makes offers."""
 MAX_RETURN_US = 15_000_000
-"""A new leader waits for the demand of running jobs this long after the latest has come, and this long in all."""
+"""The longest time in all that a new leader waits for running jobs to declare their demand."""
 ALLOCATION_LATE_US = 500_000
 """Delay that a simulation may add to an allocation; no code may rely on getting offers sooner."""
 _NOTHING = Resources()
@@ -75,7 +80,7 @@ _PLAIN_DECLINE = Decline(FrameworkId(""), (), Filters(0))
 
 
 class Offers(TermPart):
-    """Manages the life cycle of offers."""
+    """The leader's part that manages the life cycle of resource offers."""
 
     def __init__(self, tables: TermTables, sessions: Sessions) -> None:
         super().__init__(tables)
@@ -97,7 +102,7 @@ class Offers(TermPart):
         self.timers.arm(ctx, "returning", RETURN_PATIENCE_US)
 
     def stop_awaiting(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """The job has said what it wants, or will not do so soon."""
+        """Stop waiting for a job's demand: the job has declared it, or will not do so soon."""
         if framework.framework_id not in self._returning:
             return
 

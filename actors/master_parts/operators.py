@@ -1,4 +1,6 @@
-"""Operator requests other than kills: role weights, instructions to frameworks, queries."""
+"""The master's handling of operators' requests other than kills: role weights, instructions to frameworks,
+and queries.
+"""
 
 from __future__ import annotations
 
@@ -32,14 +34,17 @@ from mesos_actor.protocol.senders import Sender
 MAX_INSTRUCTIONS = 1_000
 """Limit on pending instructions per framework; further ones are refused."""
 MAX_KEPT_BYTES = 1 << 10
-"""Of an instruction that waits for the scheduler of a dormant job."""
+"""The size of the largest instruction that is kept while a dormant job's scheduler starts."""
 FEW_INSTRUCTIONS = 16
+"""The number of pending instructions that a framework may have regardless of MAX_OWNER_INSTRUCTIONS."""
 MAX_OWNER_INSTRUCTIONS = 10_000
-"""A framework with the first number takes no more while all of its owner's frameworks together have the second."""
+"""The most pending instructions of all frameworks of one owner. At this limit, a framework with FEW_INSTRUCTIONS takes
+no more.
+"""
 
 
 class Operators(TermPart):
-    """Handles weights, instructions, queries and the masters' conditions."""
+    """The leader's part that handles role weights, instructions to frameworks, queries and the masters' conditions."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers, failures: AgentFailures) -> None:
         super().__init__(tables)
@@ -57,7 +62,7 @@ class Operators(TermPart):
         self.takers: dict[str, Callable[[Context, Address, Query], bool]] = {}
 
     def add_query(self, name: str, source: queries.Source) -> None:
-        """Answer a further query. A feature calls its own `FEATURE/NAME`, and reads their `match` itself."""
+        """Register a further query. A feature names its queries `FEATURE/NAME`, and reads their `match` itself."""
         register(self.sources, name, source)
 
     def add_taker(self, name: str, taker: Callable[[Context, Address, Query], bool]) -> None:

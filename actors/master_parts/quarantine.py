@@ -1,4 +1,4 @@
-"""Sets aside hosts that fail every task quickly. Such a host always looks free, and would consume whole batches.
+"""Quarantines hosts that fail every task quickly. Such a host always looks free, and would consume whole batches.
 
 A framework can make its tasks fail wherever it likes, so its evidence counts only for itself: the host is withheld from
 that framework. The host is quarantined for all frameworks only on the independent evidence of two. Both measures end
@@ -31,23 +31,29 @@ from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.messages.values import Condition
 
 CONDITION = "quarantine"
+"""The kind of the condition that a quarantined agent has."""
 JUDGE_INTERVAL_US = 250_000
+"""The interval at which frameworks with long failure streaks are judged."""
 MAX_JUDGED = 10
-"""Frameworks judged in one turn."""
+"""The most frameworks whose failure streaks are judged in one turn."""
 MAX_COMPARED = 100
-"""A framework with long streaks on more agents than this is not judged: its work is at fault."""
+"""The most agents on which a framework may have long failure streaks and still be judged. With more, its own work is at
+fault.
+"""
 EVIDENCE_WAIT_US = 5 * SECOND_US
 """How long after a framework's last failure its other tasks are watched for successes."""
 MAX_BLAMES = 64
-"""Frameworks from which one agent is withheld."""
+"""The most frameworks from which one agent is withheld."""
 MAX_DOUBLINGS = 5
+"""The most times that the length of a host's quarantine doubles (exponential back-off)."""
 FORGET_US = 3_600 * SECOND_US
+"""The time after its last failure or measure at which a host's failure streak is forgotten."""
 FORGET_INTERVAL_US = 60 * SECOND_US
-"""A streak is forgotten an hour after its last failure or measure."""
+"""The interval between checks for failure streaks to forget."""
 TALLY_US = 600 * SECOND_US
-"""A framework's earlier failures no longer count after this long without one."""
+"""The time without a failure after which a framework's earlier failures no longer count."""
 MAX_SHARE = 3
-"""At most one in this many agents is quarantined."""
+"""The limit on quarantined agents: at most one in this many."""
 
 
 @dataclass(slots=True)
@@ -60,7 +66,9 @@ class _Tally:
 
 
 class Quarantine(TermPart):
-    """A part of the leader. `Tasks` calls `failed` for failed tasks, and `succeeded` while there are suspects."""
+    """The leader's part that withholds or quarantines hosts on which tasks keep failing quickly. `Tasks` calls `failed`
+    for failed tasks, and `succeeded` while there are suspects.
+    """
 
     def __init__(self, tables: TermTables, offers: Offers) -> None:
         super().__init__(tables)
@@ -98,7 +106,9 @@ class Quarantine(TermPart):
         self.scheduling.steer_away(task.framework_id, task.role, task.agent_id, ctx.now_us + EVIDENCE_WAIT_US)
 
     def succeeded(self, ctx: Context, task: TaskEntry) -> None:
-        """A task has worked: the failures that were launched before it on its agent say nothing about the host."""
+        """Record that a task has worked: the failures that were launched before it on its agent say nothing about the
+        host.
+        """
         suspect = self.suspects.get(task.agent_id)
         if suspect is not None and any(failure.task.number < task.number for failure in suspect.streak):
             later = [failure for failure in suspect.streak if failure.task.number > task.number]
@@ -225,7 +235,9 @@ class Quarantine(TermPart):
 
     @timer("quarantine")
     def try_again(self, ctx: Context, agent_id: str) -> None:
-        """A measure has run out. The streak stays, so the next failure brings a longer one."""
+        """End a quarantine or withholding whose time has run out. The streak stays, so the next failure brings a longer
+        one.
+        """
         self._enforce(ctx, AgentId(agent_id), "the quarantine is over; the next tasks show whether the host works")
 
     def release(self, ctx: Context, agent_id: AgentId, why: str) -> None:

@@ -31,12 +31,14 @@ from mesos_actor.protocol.task_state import LATEST_STATE, TERMINAL, Reason, Sour
 MAX_QUESTIONS = 100_000
 """Limit on tasks per framework that wait for explicit reconciliation; further requests are refused."""
 MAX_QUESTIONS_BYTES = 32 << 20
-"""Limit on the memory of all such requests of one principal and its team, however many frameworks it has."""
+"""Limit on the memory of all queued reconciliation requests of one principal and its team, however many frameworks it
+has.
+"""
 QUESTION_BYTES = 170
-"""The memory of a queued question, without the characters of its ids."""
+"""The memory of one task's queued reconciliation request, without the characters of its ids."""
 Question = tuple[TaskId, AgentId]
 ANSWERS_PER_TURN = 100
-"""Reconciliation answers sent in one turn; the rest follow in the next."""
+"""The most reconciliation answers sent in one turn; the rest follow in the next."""
 
 
 def status_of(
@@ -60,13 +62,17 @@ def status_of(
 
 
 def _evictor(task: TaskEntry) -> Principal:
-    """What has evicted a killed task, which its agent tells also after a failover; empty if nothing has."""
+    """Return the cause of a killed task's eviction, which its agent reports also after a failover; empty if it was not
+    evicted.
+    """
     killer = (task.end_cause or EndCause()).killed_by or task.killed_by
     return killer if killer in EVICTIONS else Principal("")
 
 
 def known(task: TaskEntry, now_us: int) -> Status:
-    """The state last sent to the framework. An end keeps its cause, since this may be the first news of it."""
+    """Return a status with the task's state as last sent to the framework. An end keeps its cause, since this may be
+    the first news of it.
+    """
     status = status_of(task, task.forwarded, Reason.RECONCILIATION, LATEST_STATE, now_us)
     cause = task.end_cause
     _, last_state, _, last_message = task.history[-1]
@@ -92,13 +98,15 @@ def _unacknowledged_end(task: TaskEntry) -> Status | None:
 
 
 def is_end_awaited(task: TaskEntry) -> bool:
-    """Whether only its agent's registration has told of the task's end, and the agent has yet to repeat the update."""
+    """Whether only its agent's registration has reported the task's end, and the agent has yet to repeat the update."""
     is_end_reported = task.forwarded in TERMINAL and bool(task.reported)
     return is_end_reported and _unacknowledged_end(task) is None
 
 
 def is_result_awaited(task: TaskEntry) -> bool:
-    """Whether an executor's end is awaited. A framework that heard of the end first would miss the update's data."""
+    """Whether an executor's terminal update is awaited. A framework that learnt of the end first would miss the
+    update's data.
+    """
     return bool(task.executor_id) and is_end_awaited(task)
 
 
@@ -191,7 +199,7 @@ def announcer_of_loss(agent: AgentEntry | AgentRecord | None) -> Principal:
 
 
 class Backlog:
-    """Replies that are still to be sent. The frameworks take turns."""
+    """A queue of the reconciliation replies and replays that are still to be sent. The frameworks take turns."""
 
     def __init__(self, access: Access | None = None) -> None:
         self._access = access or Access()
@@ -277,7 +285,9 @@ class Backlog:
 
 
 def _without_repeated_results(answers: Iterable[Status]) -> list[Status]:
-    """Data may have megabytes, so questions that repeat a task's id must not multiply the work of one turn."""
+    """Leave out repeated results of one task. Data may have megabytes, so questions that repeat a task's id must not
+    multiply the work of one turn.
+    """
     kept: list[Status] = []
     with_data: set[TaskId] = set()
     for answer in answers:
@@ -302,7 +312,7 @@ def _turn(
 
 
 class Reconciling(TermPart):
-    """Sends pending reconciliation replies and replays, in chunks."""
+    """The leader's part that answers frameworks' reconciliation requests and replays their updates, in chunks."""
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)

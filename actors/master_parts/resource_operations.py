@@ -49,9 +49,11 @@ REPEAT_US = 10 * SECOND_US
 """Interval at which outcomes are repeated until acknowledged, and the time that an agent has to confirm an operation.
 (Mesos: STATUS_UPDATE_RETRY_INTERVAL_MIN)"""
 MAX_OPEN_OPERATIONS = 200
-"""Unconfirmed or unacknowledged operations of one principal on one agent; further ones are refused."""
+"""The most unconfirmed or unacknowledged resource operations of one principal on one agent; further ones are
+refused.
+"""
 MAX_OPERATOR_OPERATIONS = 16
-"""Operations in one ChangeResources."""
+"""The most resource operations in one ChangeResources request."""
 
 
 def request_error(access: Access, principal: Principal, operations: Sequence[ResourceOperation]) -> str | None:
@@ -155,7 +157,9 @@ def unshared(resources: Resources) -> Resources:
 
 
 class ResourceOperations(TermPart):
-    """Applies the operations of frameworks and operators, and follows them until they are acknowledged."""
+    """The leader's part that applies operations on reservations and volumes for frameworks and operators, and tracks
+    them until they are acknowledged.
+    """
 
     def __init__(self, tables: TermTables, offers: Offers) -> None:
         super().__init__(tables)
@@ -433,7 +437,7 @@ class ResourceOperations(TermPart):
 
     @handles(OperationUpdate, sender=Sender.AGENT)
     def on_update(self, ctx: Context, agent: AgentEntry, message: OperationUpdate) -> None:
-        """The agent has this operation on disk, and so all earlier ones."""
+        """Handle an agent's confirmation that it has an operation on disk, and so all earlier ones."""
         ledger = agent.ledger
         version = message.status.version
         if ledger is not None and version in ledger.pending:

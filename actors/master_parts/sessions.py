@@ -39,7 +39,7 @@ from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from mesos_actor.protocol.senders import Sender
 
 MAX_WAITING = 10_000
-"""Messages of one framework that may wait; one more is refused as `full`."""
+"""The most postponed messages of one framework; one more is refused as `full`."""
 MAX_PRINCIPAL_BYTES = 64 << 20
 """Limit on the estimated memory of the waiting messages of all frameworks of a team: about 45,000 small command tasks.
 One message may exceed it."""
@@ -57,7 +57,7 @@ MESSAGES_PER_TURN = 100
 
 
 class PartialLaunch(Launch, frozen=True):
-    """The rest of a partly processed launch, with the results so far: the whole operation gets one reply."""
+    """The rest of a partly processed launch of tasks, with the results so far: the whole operation gets one reply."""
 
     asked: int = 0
     refused: int = 0
@@ -91,8 +91,9 @@ class _Queue(msgspec.Struct, eq=False):
 
 
 class Postponed:
-    """A queue for each framework that has something waiting; the frameworks take turns. The messages of one team
-    (`Access.team_of`) share a limit."""
+    """The queues of postponed messages, one for each framework, served round-robin. The messages of one team
+    (`Access.team_of`) share a limit.
+    """
 
     def __init__(self) -> None:
         self._queues: dict[FrameworkId, _Queue] = {}
@@ -161,7 +162,7 @@ def _questions(message: Message) -> int:
 
 
 class Sessions(TermPart):
-    """Maps senders to frameworks and agents, and sends messages to them."""
+    """The leader's part that maps the senders of messages to frameworks and agents, and sends messages to them."""
 
     def __init__(self, tables: TermTables, chunks: ChunkedWork) -> None:
         super().__init__(tables)

@@ -1,4 +1,6 @@
-"""The life of a task after its launch: updates, acknowledgements, messages of custom executors."""
+"""The master's handling of a task after its launch: status updates, acknowledgements, and the messages of custom
+executors.
+"""
 
 from __future__ import annotations
 
@@ -33,16 +35,22 @@ from mesos_actor.protocol.validation import rules as validation
 from mesos_actor.protocol.validation.task_queue import indexes_error
 
 MAX_WAITING = 32
-"""Unacknowledged updates cached per task, for replay when its framework reconnects. The agent retries the others."""
+"""The most unacknowledged updates cached per task, for replay when its framework reconnects. The agent retries the
+others.
+"""
 SMALL_UPDATE_BYTES = 1_000
-"""An update up to this size always passes if it is its task's only one, so that a client at its limit can end tasks."""
+"""The size up to which a task's only pending update is exempt from its owner's memory limit, so that a client at its
+limit can end tasks.
+"""
 SHORT_TEXT = 100
-"""A task is not measured again for a message of up to this many ASCII characters."""
+"""The length of the longest ASCII status message for which a task's memory is not measured again."""
 _REPORTED = {state.value: state for state in sorted(validation.REPORTED_STATES)}
 
 
 class Tasks(TermPart):
-    """Relays updates, acknowledgements, and messages between custom executors and their frameworks."""
+    """The leader's part that relays status updates, acknowledgements, and messages between custom executors and their
+    frameworks.
+    """
 
     def __init__(self, tables: TermTables, sessions: Sessions, offers: Offers, quarantine: Quarantine) -> None:
         super().__init__(tables)
@@ -131,7 +139,9 @@ class Tasks(TermPart):
         return status
 
     def _repeat_acknowledgement(self, ctx: Context, agent: AgentEntry, task: TaskEntry, status: Status) -> None:
-        """If the framework has acknowledged this update already, the agent has missed that."""
+        """Send the acknowledgement again if the framework has acknowledged this update already, since the agent has
+        missed it.
+        """
         if covers_update(task.acknowledged, status.update_id):
             ctx.send(agent.address, AcknowledgeUpdate(task.framework_id, task.task_id, task.acknowledged))
 

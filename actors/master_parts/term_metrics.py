@@ -18,16 +18,18 @@ from mesos_actor.protocol.messages.watching import MeasureTerm, TermMeasured
 from mesos_actor.protocol.senders import Sender
 
 QUANTILES = {"min": 0, "p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "p999": 0.999, "p9999": 0.9999, "max": 1}
+"""The quantiles that are reported for each timer metric, by label."""
 MAX_ROLES = 1_000
 """Limit on the roles whose share is reported. Higher levels go first, so that no team pushes out another."""
 MAX_SLOW_HOSTS = 100
+"""The most hosts with slow disks that get a metric of their own."""
 
 FrameworkCounts = tuple[tuple[FrameworkId, dict[str, int]], ...]
 
 
 @runtime_checkable
 class Timed(Protocol):
-    """A scheduler core that measures its own runs."""
+    """The interface of a scheduler core that counts and times its own allocation runs."""
 
     runs: int
     run_times_ms: deque[float]
@@ -35,13 +37,13 @@ class Timed(Protocol):
 
 
 class Meter(Protocol):
-    """An extension that counts more (features/gateway/metrics/metered_master.py)."""
+    """The interface of an extension of the master that adds metrics (features/gateway/metrics/metered_master.py)."""
 
     def measure(self, ctx: Context) -> tuple[Metrics, FrameworkCounts]: ...
 
 
 class TermMetrics(TermPart):
-    """Answers MeasureTerm."""
+    """The leader's part that answers MeasureTerm with the metrics of the current term."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)

@@ -45,30 +45,37 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 
 TIMER = "volume-moves"
+"""The name of the timer for the pass that advances volume moves."""
 PASS_US = 100_000
+"""The interval between passes while volumes are being moved."""
 AWAY_US = 20 * SECOND_US
-"""A move is cancelled if its target has not reported for so long, because the service may be down meanwhile."""
+"""The time without a report from its target after which a volume move is cancelled, because the service may be down
+meanwhile.
+"""
 START_US = 60 * SECOND_US
-"""The old copy is deleted when the stopped users run on the new one, or after this time."""
+"""The longest wait for a moved volume's stopped tasks to run on the new copy, before the old copy is deleted."""
 CAPACITY_WAIT_MINUTES = 30
 """How long a move waits for capacity on its target, or for a service's minimum. No backup can start meanwhile."""
 MAX_MOVED_VOLUMES = 32
+"""The most volumes that can move together."""
 
 
 class _Watch(msgspec.Struct):
-    """What this leader has seen of one agent's side of a move."""
+    """The leader's observations of one agent's side of a volume move."""
 
     heard_us: int
     """When the other side last reported, or this side changed its phase."""
     has_stopped_users: bool = True
-    """A leader that has taken the move over must assume so."""
+    """Whether the tasks that use the volumes were stopped. A leader that has taken the move over must assume so."""
     lacks_capacity_since_us: int = 0
     held_since_us: int = 0
     """Since when a service's minimum has kept the users running."""
 
 
 class VolumeMoves(TermPart):
-    """A periodic pass compares the records of the agents. It runs only while an agent has one."""
+    """The leader's part that moves volumes between agents. A periodic pass compares the records of the agents. It runs
+    only while an agent has one.
+    """
 
     def __init__(
         self,
@@ -196,7 +203,9 @@ class VolumeMoves(TermPart):
         return replace(move, phase="sending")
 
     def _plan_creation(self, target: AgentEntry, volumes: Sequence[Resource]) -> plans.Plan:
-        """Raises InvalidInput unless the target has space for the volumes."""
+        """Plan the creation of the volumes on the target. Raises InvalidInput unless the target has space for the
+        volumes.
+        """
         if target.info.ephemeral or not target.ready:
             raise InvalidInput("the host is ephemeral, cordoned or unhealthy; see `mesos-actor hosts`")
 
@@ -350,7 +359,7 @@ class VolumeMoves(TermPart):
         return None
 
     def _may_stop_users(self, ctx: Context, source: AgentEntry, move: VolumeMove, watch: _Watch) -> bool:
-        """Also notes why not."""
+        """Whether the tasks that use the moving volumes may be stopped now. Also notes why not."""
         refusal = self._refused_stop(ctx, _tasks_of(source, move))
         if refusal is not None:
             watch.held_since_us = watch.held_since_us or ctx.now_us
@@ -361,7 +370,7 @@ class VolumeMoves(TermPart):
         return refusal is None
 
     def _stop_users(self, ctx: Context, source: AgentEntry, move: VolumeMove) -> bool:
-        """Returns whether there is any."""
+        """Stop the tasks that use the moving volumes. Returns whether there are any."""
         volumes = _ledger(source).volumes_of(move).entries
         for task in _tasks_using(source, volumes):
             if not source.is_ending(task):
@@ -405,7 +414,7 @@ def _without(agent: AgentEntry, move: VolumeMove) -> list[VolumeMove]:
 
 
 def _set_note(agent: AgentEntry, move: VolumeMove, note: str) -> None:
-    """Also forgets the notes of the volumes that have gone."""
+    """Set the note that explains the state of a move. Also forgets the notes of the volumes that have gone."""
     ledger = _ledger(agent)
     keys = ((entry.role, entry.volume_id) for entry in ledger.total.volumes())
     ledger.move_notes = {key: note if move.includes(*key) else ledger.move_notes.get(key, "") for key in keys}

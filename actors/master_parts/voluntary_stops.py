@@ -27,21 +27,27 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.senders import Sender
 
 FRESH_US = SECOND_US
-"""A host has just answered if its last Pong is younger."""
+"""The age below which a host's last Pong counts as having just answered."""
 MAX_PINGED_HOSTS = 100
-"""For a service on more hosts, it is enough that they are connected."""
+"""The most hosts that are pinged before a service's instance is stopped. For a service on more hosts, it is enough that
+they are connected.
+"""
 
 
 class Decision(NamedTuple):
-    """The answer about some stops."""
+    """The leader's decision on which of a service's instances may be stopped now."""
 
     permitted: list[TaskId]
     obstacle: str
-    """Why the first of the others must wait. Empty if those wait only for the hosts' answers."""
+    """The reason why the first stop that is not permitted must wait. Empty if such stops wait only for the hosts'
+    answers.
+    """
 
 
 class VoluntaryStops(TermPart):
-    """`ping` asks an agent for a Pong out of turn."""
+    """The leader's part that permits stops of a service's instances only within its disruption budget. `ping` asks an
+    agent for a Pong out of turn.
+    """
 
     def __init__(self, tables: TermTables, ping: Callable[[Context, AgentEntry], None]) -> None:
         super().__init__(tables)

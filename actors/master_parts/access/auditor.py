@@ -1,4 +1,4 @@
-"""Writes an audit line for every request that the leader receives.
+"""The master's audit log writer, which records a line for every request that the leader receives.
 
 The line is proposed to the registry before the request's handler runs, and again with the answer. A request that
 changes the registry also carries its line in the same log entry. The answer is found
@@ -31,20 +31,23 @@ from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 from mesos_actor.protocol.senders import Sender
 
 MAX_OPEN = 10_000
-"""Requests whose answer is awaited. The oldest is given up, and its line keeps no answer."""
+"""The most audited requests whose answer is awaited. The oldest is given up, and its line keeps no answer."""
 ANSWER_WAIT_US = 120 * SECOND_US
+"""How long the auditor waits for the answer to a request, before the audit line stays without one."""
 MAX_BATCH = 200
-"""Lines in one write. This many of the largest lines fit in a log entry."""
+"""The most audit lines in one registry write. This many of the largest lines fit in a log entry."""
 MAX_OPERATOR_WRITES = 16
-"""Writes in flight for an authorized operator. Other principals have one, so a flood is written in batches."""
+"""The most audit writes in flight for an authorized operator. Other principals have one, so a flood is written in
+batches.
+"""
 RETRY_US = 10 * SECOND_US
-"""Delay after a refused write: for example, the disk is full."""
+"""The delay before a refused write of audit lines is retried: for example, the disk is full."""
 MAX_HELD = 100
-"""Requests that wait for a leader; the oldest is dropped."""
+"""The most requests that wait for a leader to audit them; the oldest is dropped."""
 
 
 class Auditor(TermPart):
-    """Creates the lines and replicates them. No request waits for its line."""
+    """The leader's part that creates audit lines and replicates them. No request waits for its line."""
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)
@@ -93,7 +96,9 @@ class Auditor(TermPart):
 
     @handles(ContainersEntered, sender=Sender.AGENT)
     def on_entered(self, ctx: Context, agent: AgentEntry, message: ContainersEntered) -> None:
-        """Add an agent's lines. It can write no other kind, so a stolen agent key cannot forge or evict requests."""
+        """Add the audit lines that an agent reports. It can write no other kind, so a stolen agent key cannot forge or
+        evict requests.
+        """
         for request in message.requests:
             if request.order.startswith(CONTAINER_ENTRY_VERBS) and (
                 request.principal in TRUSTED or self._is_named(request.principal)
@@ -184,7 +189,9 @@ def _answered(line: AuditLine, answer: OperationResult | Refused | Subscribed) -
 
 
 class AuditRelay:
-    """A part of every master. It outlives terms, because a transfer of leadership is answered between two."""
+    """A relay in every master that takes requests to the leader's audit log. It outlives terms, because a transfer of
+    leadership is answered between two.
+    """
 
     def __init__(self) -> None:
         self._held: deque[OrderServed] = deque(maxlen=MAX_HELD)

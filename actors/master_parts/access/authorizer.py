@@ -31,15 +31,17 @@ from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, JOB_PRINCIPAL, TRUST
 from mesos_actor.protocol.senders import Sender
 
 MAX_PUSHED_BYTES = 16 << 20
-"""A changed table goes at once to as many agents as fit in this size. The others get it with their next launch or
-after their next ping."""
+"""The most bytes that the leader sends at once to push a changed access table. The agents beyond that size get the
+table with their next launch or after their next ping.
+"""
 MAX_PARSED_BYTES = 64 << 10
-"""The verb of a longer instruction is not looked up."""
+"""The size of the largest instruction that is parsed to find its verb."""
 MAX_NAME_CHARS = 64
-"""A job's name in an audit line is cut to this length."""
+"""The most characters of a job's name in an audit line."""
 CONTROL_VERBS = tuple(kind.verb() for kind in get_args(instructions.Control))
+"""The verbs of the instructions that only show, start or stop what a job's owner has specified."""
 LEAVER_VERBS = (instructions.Show.verb(), instructions.Remove.verb())
-"""What remains for the owner of a service or cron job who has lost its role."""
+"""The instructions still allowed to the owner of a service or cron job who has lost the job's role."""
 
 
 class _Verb(msgspec.Struct):
@@ -68,7 +70,9 @@ def is_control(instruction: Instruct) -> bool:
 
 
 class Authorizer(TermPart):
-    """Keeps `cluster.access` equal to the registry's table. `operator` and `owner` are the guards of all requests."""
+    """The leader's part that authorizes every request against the access table. Keeps `cluster.access` equal to the
+    registry's table. `operator` and `owner` are the guards of all requests.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient, auditor: Auditor) -> None:
         super().__init__(tables)
@@ -125,8 +129,9 @@ class Authorizer(TermPart):
         return None
 
     def owner(self, ctx: Context, sender: Address, message: Message) -> Address | None:
-        """The guard of `Sender.OWNER`: audit the request, and leave the decision to its handler. Reads are no change
-        requests, and neither is a framework's own end."""
+        """The guard of `Sender.OWNER`: audit the request, and leave the decision to its handler. Reads are not audited,
+        and neither is a framework's own end.
+        """
         framework = self.cluster.framework_at.get(sender) if isinstance(message, Teardown) else None
         if framework is not None and isinstance(message, Teardown) and framework.framework_id == message.framework_id:
             if may_act_for(framework.info.principal, ctx.principal):

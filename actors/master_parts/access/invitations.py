@@ -1,4 +1,6 @@
-"""The leader's part in invitations: it stores them, registers the keys of those who join, and tells the agents."""
+"""The leader's handling of invitations to the cluster: stores them, registers the keys of those who join, and notifies
+the agents.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +35,16 @@ from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL
 from mesos_actor.protocol.senders import Sender
 
 JOB_KEY_PUSHED_BYTES = 256 << 10
-"""In place of MAX_PUSHED_BYTES when a key comes or goes with its job, which may happen many times a second."""
+"""The most bytes pushed to agents at once when a job's key is added or removed. It replaces MAX_PUSHED_BYTES, because
+that may happen many times a second.
+"""
 NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
 
 
 class Invitations(TermPart):
-    """Keeps `cluster.keys` equal to the registry's records."""
+    """The leader's part that handles requests to invite, to join and to revoke keys. Keeps `cluster.keys` equal to the
+    registry's records.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient, job_keys: JobKeys, logins: Logins) -> None:
         super().__init__(tables)
@@ -100,7 +106,9 @@ class Invitations(TermPart):
 
     @after_commit(AddJobKey)
     def job_key_added(self, ctx: Context, operation: Operation, committed: Committed) -> None:
-        """The job's own hosts come first, because a program such as `srun` turns to them as soon as it starts."""
+        """Send a job's committed key to the agents. The job's own hosts come first, because a program such as `srun`
+        contacts them as soon as it starts.
+        """
         self._apply(committed)
         assert isinstance(operation.command, AddJobKey)
         if job := self.cluster.frameworks.get(operation.command.framework_id):
@@ -118,8 +126,9 @@ class Invitations(TermPart):
 
     @handles(Join, sender=Sender.ANYBODY)
     def on_join(self, ctx: Context, sender: Address, message: Join) -> None:
-        """Only a request that may succeed reaches the registry, so a spent token writes nothing. The registry decides
-        between those that race."""
+        """Handle a request to join with an invitation's token. Only a request that may succeed reaches the registry, so
+        a spent token writes nothing. The registry decides between those that race.
+        """
         name = ctx.principal.removeprefix(INVITED_PRINCIPAL)
         invitation = self.table.invitations.get(name) if name != ctx.principal else None
         known = self.table.keys.get(key_id(message.public))

@@ -1,4 +1,4 @@
-"""The keys with which tasks act on the cluster, one for each framework that asks.
+"""Job credentials: the keys with which tasks act on the cluster, one for each framework that asks.
 
 The secret half is derived from the cluster's key, so it is stored nowhere. The public half is a KeyRecord like a
 user's, so masters and agents admit and revoke it in the same way.
@@ -23,15 +23,18 @@ from mesos_actor.protocol.messages.registry import AddJobKey, KeyRecord, RemoveK
 from mesos_actor.protocol.messages.values import Command
 
 CHECK_US = SECOND_US
+"""The interval between checks for job keys that must be added to the registry or removed."""
 EXPIRY_GRACE_US = 14 * DAY_US
 """How long a job's key outlasts the last key of its owner, if that has only expired."""
 MAX_WRITES = 64
-"""Of one check."""
+"""The most registry writes that one check of the job keys proposes."""
 _Z85 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#"
 
 
 class JobKeys(TermPart):
-    """Keeps a key in the registry for as long as its framework exists and its owner is not revoked."""
+    """The leader's part that issues jobs' keys. It keeps a key in the registry for as long as the key's framework
+    exists and its owner is not revoked.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)

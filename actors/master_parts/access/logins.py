@@ -1,4 +1,4 @@
-"""The leader's part in HTTP secrets and in expiry. It also tells agents and gateways whom to admit.
+"""The leader's handling of HTTP logins and of the expiry of keys. It also tells agents and gateways whom to admit.
 
 A secret is made by its holder, and only its digest is registered. A browser signs in with two of them:
 
@@ -49,23 +49,27 @@ from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.senders import Sender
 
 RETRY_US = 10 * SECOND_US
+"""The delay before the write that expires keys is retried."""
 POLL_US = 10_000
+"""The interval at which the leader checks whether the gateways have received a new HTTP secret."""
 MAX_WAIT_US = 2 * SECOND_US
 """How long a silent gateway delays the answer to whoever has registered a secret."""
 MAX_EXPIRED = 1_000
-"""In one write."""
+"""The most keys and HTTP secrets that one registry write expires."""
 NO_PAGE = "The leading master serves no HTTP; leave out --link, or have the masters started with --http on"
 
 
 class _Unanswered(NamedTuple):
     request: PendingRequest
     position: int
-    """In the log of changes, after the request's secret."""
+    """The position in the change log just after the request's secret was added."""
     deadline_us: int
 
 
 class Logins(TermPart):
-    """Keeps the HTTP secrets of `cluster.keys` equal to the registry's, and ends keys and secrets in time."""
+    """The leader's part that registers HTTP secrets and expires keys and secrets. It keeps the HTTP secrets of
+    `cluster.keys` equal to the registry's.
+    """
 
     def __init__(
         self, tables: TermTables, registry: RegistryClient, have_gateways_reached: Callable[[int], bool]
@@ -85,10 +89,12 @@ class Logins(TermPart):
 
     @recovers(SecretFilesRecord)
     def skip_secret_files(self, _ctx: Context, _record: SecretFilesRecord) -> None:
-        """Only the registry needs this record."""
+        """Ignore the record of secret files, which only the registry needs."""
 
     def publish(self, ctx: Context, max_bytes: int = MAX_PUSHED_BYTES) -> None:
-        """Tell the agents and the gateways, and plan the next expiry. Call it after each change of the table."""
+        """Send the key table to the agents and the gateways, and schedule the next expiry. Call it after each change of
+        the table.
+        """
         connected = (agent for agent in self.cluster.agents.values() if agent.connected)
         self.push(ctx, connected, max_bytes)
 

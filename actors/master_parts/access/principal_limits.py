@@ -16,13 +16,17 @@ from mesos_actor.protocol.messages.values import Demand, FrameworkInfo
 from mesos_actor.protocol.ownership import TRUSTED
 
 NO_LIMIT = 1 << 62
+"""The number of tasks or offers that are left to a principal without a limit."""
 FREE_ITEMS = 50
+"""The role levels, labels and capabilities that each framework may have without counting towards MAX_EXTRA_ITEMS."""
 MAX_EXTRA_ITEMS = 50_000
-"""The levels of roles, labels and capabilities that each framework may have, and what a team's may have beyond that.
-The registry limits only their encoded size, and a level takes a hundred times as much memory."""
+"""The most role levels, labels and capabilities that a team's frameworks may have together, beyond FREE_ITEMS each. The
+registry limits only their encoded size, and a level takes a hundred times as much memory.
+"""
 FREE_DEMAND_BYTES = 2 << 10
+"""The encoded size of the demands that each framework may declare without counting towards MAX_EXTRA_DEMAND_BYTES."""
 MAX_EXTRA_DEMAND_BYTES = 4 << 20
-"""The same for the encoded size of declared demands."""
+"""The most bytes of encoded demands that a team's frameworks may declare together, beyond FREE_DEMAND_BYTES each."""
 
 
 def frameworks_of_team(cluster: ClusterState, principal: Principal) -> Iterator[FrameworkEntry]:
@@ -35,7 +39,7 @@ def frameworks_of_team(cluster: ClusterState, principal: Principal) -> Iterator[
 
 
 class PrincipalLimits:
-    """How many more tasks and offers a principal may get."""
+    """A check of the per-principal limits, which counts how many more tasks and offers a principal may get."""
 
     def __init__(self, cluster: ClusterState, outstanding: OfferTable) -> None:
         self._cluster = cluster
@@ -65,7 +69,7 @@ class PrincipalLimits:
         return f"max_tasks_per_principal ({settings.max_tasks_per_principal})"
 
     def offers_left(self, principal: Principal) -> int:
-        """How many more offers the principal may get: none while it may launch no task."""
+        """Return how many more offers the principal may get: none while it may launch no task."""
         if not self.tasks_left(principal):
             return 0
         if not (most := self._cluster.settings.max_offers_per_principal) or principal in TRUSTED:

@@ -1,4 +1,6 @@
-"""Requests about secrets, their encryption with a new cluster key, and the deletion of those that end with a job."""
+"""The leader's handling of secrets: requests about them, their re-encryption with a new cluster key, and the deletion
+of those that end with a job.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +25,15 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.secrets import secrets_error
 
 MAX_PENDING = 1_000
+"""The most writes of one principal's secrets that may wait for the registry. Each `sbatch` makes one."""
 MAX_PENDING_BYTES = 4 << 20
-"""Writes of one principal that wait for the registry, and their values. Each `sbatch` makes one."""
+"""The most bytes in the values of one principal's secrets that may wait for the registry."""
 MAX_DELETIONS = 500
-"""Of one sweep."""
+"""The most secrets that one sweep deletes."""
 RETRY_US = 10 * SECOND_US
-"""Delay after a write that failed."""
+"""The delay before a failed write of a secret is retried."""
 SWEEP_US = 5 * SECOND_US
+"""The interval between sweeps for passed variables whose job has ended or never came."""
 UNCLAIMED_US = 600 * SECOND_US
 """How long passed variables wait for their job to be submitted."""
 
@@ -39,7 +43,9 @@ def _name(record: SecretRecord) -> str:
 
 
 class Secrets(TermPart):
-    """Keeps `cluster.secrets` equal to the registry's records."""
+    """The leader's part that handles requests about secrets. Keeps `cluster.secrets` equal to the registry's
+    records.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)

@@ -33,7 +33,7 @@ class Viewer:
     def __init__(self, cluster: ClusterState, principal: str) -> None:
         self.principal = principal
         self.person = owner_of(principal)
-        """Whose jobs count as the asker's own. Only `principal` says what the asker may see."""
+        """The user whose jobs count as the asker's own. Only `principal` says what the asker may see."""
         self.sees_all = cluster.access.sees_all(principal)
         self._cluster = cluster
         self._seen: dict[str, bool] = {}
@@ -41,7 +41,9 @@ class Viewer:
 
     @cached_property
     def top_roles(self) -> tuple[str, ...] | None:
-        """Every visible role is one of these, or below one. None if all roles are visible."""
+        """Return the topmost visible roles: every visible role is one of these, or below one. None if all roles are
+        visible.
+        """
         return None if self.team_roles is None else (*self.team_roles, DEFAULT_ROLE)
 
     @cached_property
@@ -88,14 +90,14 @@ class Viewer:
         )
 
     def live_frameworks(self, framework_id: str | None) -> Collection[FrameworkEntry]:
-        """Like `frameworks`, but with an id at most that one."""
+        """The visible frameworks that are not removed; if an id is given, only that framework."""
         if not framework_id:
             return self.frameworks()
         framework = self._cluster.frameworks.get(FrameworkId(framework_id))
         return [framework] if framework is not None and self.sees(framework_id) else []
 
     def completed(self) -> list[FrameworkEntry]:
-        """The visible ones of the few removed frameworks whose tasks are still known."""
+        """The visible removed frameworks whose tasks are still known, which are few."""
         return [framework for framework in self._cluster.completed.frameworks if self.sees(framework.framework_id)]
 
     def events(self, events: Iterable[ClusterEvent]) -> Iterable[ClusterEvent]:

@@ -1,1 +1,1 @@
-"""Queries that read the leader's state, and the event journal. Start at `queries`."""
+"""The package of the queries that read the leader's state, and of the event journal's writer. Start at `queries`."""

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 Holding = tuple[str, Resources]
-"""A role, and resources that it holds."""
+"""A pair of a role and resources that the role holds."""
 
 
 def consumption(
@@ -47,7 +47,9 @@ def consumption(
 
 
 def consumed(cluster: ClusterState, roles: Collection[str]) -> dict[str, Counter[str]]:
-    """What each of `roles` consumes in tasks, executors and reservations; offers are not included."""
+    """Return the resources that each of `roles` consumes in tasks, executors and reservations; offers are not
+    included.
+    """
     cluster.flush()
     agents = cluster.agents.values()
     held = ((role, used) for agent in agents for (_, role), used in agent.used.items())

@@ -1,4 +1,4 @@
-"""Unmet demand: the tasks that more hosts would start. Answers the query `demand`.
+"""The query `demand`, which reports unmet demand: the waiting tasks that more hosts would start.
 
 A job that is held, or waits for another, or is at its `max_running`, declares nothing. Quotas are applied here.
 """
@@ -23,11 +23,13 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.queue import DemandRow
 
 MAX_SERIES = 200
-"""Shapes among the metrics. The sums by resource count all."""
+"""The most task shapes that get a metric of unmet demand. The sums by resource count all shapes."""
 
 
 class Unmet(NamedTuple):
-    """Tasks of one job: one shape, or all shapes of a gang. Each `count` is the number that waits."""
+    """The waiting tasks of one job: those of one shape, or all shapes of a gang. Each `count` is the number
+    that waits.
+    """
 
     framework_id: FrameworkId
     demands: tuple[Demand, ...]
@@ -36,7 +38,9 @@ class Unmet(NamedTuple):
 
 
 class FreeQuota:
-    """What the roles may still get within their limits. Guarantees do not count, since new hosts would serve them."""
+    """A tally of the resources that each role may still get within its quota limits. Guarantees do not count, since new
+    hosts would serve them.
+    """
 
     def __init__(self, view: View) -> None:
         limits = {role: quota.limits for role, quota in view.cluster.quotas.items() if quota.limits}
@@ -56,7 +60,7 @@ class FreeQuota:
             self._left[role] = {name: milli - in_use[role][name] - offered[role][name] for name, milli in limit.items()}
 
     def _charge_gatherings(self) -> None:
-        """The capacity that gathers in a quota would be kept on a new host too."""
+        """Charge the capacity that gathers in a quota, which would be kept on a new host too."""
         state = self._view.scheduling.state
         for gathering in state.gatherings.on.values():
             if gathering.quota_rival is None:

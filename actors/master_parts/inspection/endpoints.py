@@ -41,14 +41,17 @@ if TYPE_CHECKING:
 
 
 ALL = "all"
+"""The label by which `all.NAME` names every instance of a service."""
 MAX_FOR_AGENTS = 2_001
-"""The rows that an agent gets for its tasks' variables and templates."""
+"""The most rows of a service's endpoints that an agent gets for its tasks' variables and templates."""
 MAX_ENDING_CHARS = 1 + 2 * MAX_ROLE_CHARS
-"""A dot and the longest `dns_name` of a role or a framework. Lower case can double a name's length."""
+"""The most characters in the ending of a service's name: a dot and the longest `dns_name` of a role or a framework.
+Lower case can double a name's length.
+"""
 AT_ONCE_US = 60_000_000
-"""Agents that became unreachable within this time of the latest one were lost together with it."""
+"""The time window within which agents that became unreachable count as lost together with the latest one."""
 NEARLY_ALL = 4
-"""Nearly all agents are lost if at most one in so many is connected."""
+"""The threshold for a loss of nearly all agents: at most one in this many is connected."""
 
 Source = tuple[FrameworkEntry, str]
 

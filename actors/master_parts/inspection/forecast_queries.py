@@ -1,4 +1,4 @@
-"""Continues a forecast after the question that began it, and holds the queries that need its result.
+"""Continues a forecast of the job queue after the query that began it, and holds the queries that need its result.
 
 In a small cluster, a question finishes the forecast itself. In a large one, a query gets the last finished forecast if
 that is recent. Otherwise the query waits, for at most MAX_HOLD_US, while the leader goes on with its other work.
@@ -21,14 +21,18 @@ from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.questions import Query, QueryResult, Refused
 
 PAUSE_US = 5_000
-"""Between two chunks."""
+"""The pause between two chunks of work on a forecast."""
 MAX_HOLD_US = 2_500_000
-"""A client waits twice as long. After this, a query gets the positions and reasons that are known by then."""
+"""The longest time that a query waits for a forecast. A client waits twice as long. After this, a query gets the
+positions and reasons that are known by then.
+"""
 MAX_WAITING = 200
-"""Further queries are answered at once. A client gets half of the space that the others leave."""
+"""The most queries that wait for a forecast. Further queries are answered at once. A client gets half of the space that
+the others leave.
+"""
 
 Answer = Callable[[Context, str, Query], QueryResult | str]
-"""Returns the present answer to a query as this principal may see it, or why there is none."""
+"""A function that returns the present answer to a query as a principal may see it, or why there is none."""
 
 
 class _Waiting(NamedTuple):
@@ -39,7 +43,9 @@ class _Waiting(NamedTuple):
 
 
 class ForecastQueries(TermPart):
-    """Has a timer only while a forecast is under way."""
+    """The leader's part that finishes forecasts in chunks, and answers the queries that wait for them. It has a timer
+    only while a forecast is under way.
+    """
 
     def __init__(self, tables: TermTables, answer: Answer) -> None:
         super().__init__(tables)
@@ -48,7 +54,9 @@ class ForecastQueries(TermPart):
         self._waiting: deque[_Waiting] = deque()
 
     def hold_if_early(self, ctx: Context, sender: Address, query: Query) -> bool:
-        """Call this after each query was worked out. Returns whether its result came too early to be sent."""
+        """Hold a query whose result needs an unfinished forecast, and return whether it was held. Call this after each
+        query was worked out.
+        """
         is_early = self.forecasts.is_awaited
         self.forecasts.is_awaited = False
         if not self.forecasts.is_busy:

@@ -1,4 +1,4 @@
-"""Queries that wait: the leader answers one about a framework when its condition holds (`Query.until`).
+"""Long polling: the leader holds a query about a framework until the query's condition is met (`Query.until`).
 
 Nothing is stored. At the end of the term the askers are referred to the next leader, where they ask again.
 """
@@ -19,7 +19,9 @@ from mesos_actor.protocol.ids import Address, FrameworkId, Node, node_of
 from mesos_actor.protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, QueryResult, Refused
 
 MAX_HELD = 10_000
-"""Further queries are answered at once. A client gets half of the space that the others leave."""
+"""The most queries that the leader holds for long polling. Further queries are answered at once. A client gets half of
+the space that the others leave.
+"""
 
 
 class _Held(NamedTuple):
@@ -32,7 +34,7 @@ class _Held(NamedTuple):
 
 
 class HeldQueries(TermPart):
-    """Answers each query at once, or holds it."""
+    """The leader's part that answers each query at once, or holds it until its condition is met (long polling)."""
 
     def __init__(self, tables: TermTables, answer: Answer, forecast_queries: ForecastQueries) -> None:
         super().__init__(tables)

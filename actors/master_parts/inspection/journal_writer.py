@@ -9,13 +9,17 @@ from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTabl
 from mesos_actor.protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
 
 MAX_BATCH = 200
-"""Events in one write. This many of the largest events fit in a log entry."""
+"""The most events in one registry write. This many of the largest events fit in a log entry."""
 RETRY_DELAYS = 30
-"""A refused write is retried after this many delays: for example, the disk is full."""
+"""The wait before a refused write of events is retried, in multiples of `event_write_delay_ms`: for example, the disk
+is full.
+"""
 
 
 class JournalWriter(TermPart):
-    """Keeps at most one write per topic in flight. No other work waits for these writes."""
+    """The leader's part that writes the event journal to the registry. Keeps at most one write per topic in flight. No
+    other work waits for these writes.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)

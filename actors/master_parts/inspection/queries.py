@@ -1,4 +1,4 @@
-"""Cluster queries: the results are pages of rows, each row a JSON object.
+"""The leader's queries about the cluster, whose results are pages of rows, each row a JSON object.
 
 Paging is stateless: `next` is the last row's position in an order that is stable while rows are added and removed, so a
 row that exists throughout appears once. A query scans at most `MAX_SCAN` candidates per turn, and a page exceeds
@@ -57,25 +57,29 @@ if TYPE_CHECKING:
 MAX_SCAN = 10_000
 """Limit on candidates scanned for one page."""
 MAX_ENDED = 50
-"""Ended jobs in a list of the query `frameworks`. The query `jobs/ended` has all."""
+"""The most ended jobs that the query `frameworks` lists. The query `jobs/ended` has all."""
 MAX_PAGE_BYTES = 1 << 20
+"""The size at which a page of a query's results ends."""
 MAX_ROW_BYTES = 1 << 20
-"""A longer row is shown without its labels: old ones may have any length."""
+"""The size above which a query's row is shown without its labels: old labels may have any length."""
 TASKS_PER_CANDIDATE = 16
-"""Summing the resources of this many tasks costs as much as one row."""
+"""The number of tasks whose resources can be summed at the cost of one row."""
 REPORTS_DUE_US = 30_000_000
-"""A new leader waits this long for its agents before it says that the tasks of a removed framework have stopped."""
+"""How long a new leader waits for its agents before it says that the tasks of a removed framework have stopped."""
 _READ_THEIR_MATCH = ("why", "endpoints", "fit", "memory-share", "queue", "timeline", "shares")
 _NUMBER_OF = attrgetter("number")
 Candidate = tuple[str, Callable[[], Mapping[str, Any]] | None, int]
-"""(position, function that builds the row or None if it does not match, cost in candidates)"""
+"""A possible row of a query: (position, function that builds the row or None if it does not match, cost in
+candidates).
+"""
 MAX_WARNINGS = 10
+"""The most warnings of agents that `status` shows."""
 MAX_HOSTS = 3
-"""Limit on warnings in `status`, and on hosts listed per warning."""
+"""The most hosts that `status` lists for one warning."""
 
 
 class View(msgspec.Struct, frozen=True):
-    """The read-only state that a query may use."""
+    """A read-only view of the leader's state, from which queries are answered."""
 
     cluster: ClusterState
     offers: OfferTable
@@ -96,10 +100,10 @@ class View(msgspec.Struct, frozen=True):
     elected_us: int = 0
     supply: HostSupply | None = None
     outage_until_us: int = 0
-    """Until about then the leader gives up no agent, because most have fallen silent at once."""
+    """The approximate time until which the leader gives up no agent, because most have fallen silent at once."""
     wall_clock: WallClock = WallClock()
     behind_since_us: int = 0
-    """Since when the leader has been behind with its messages; 0: it keeps up."""
+    """The time since which the leader has been behind with its messages; 0: it keeps up."""
     user_backlog: Callable[[], UserBacklog] = UserBacklog
 
     def possible_hosts(self) -> list[PossibleHosts]:
@@ -160,7 +164,9 @@ def are_hosts_checked(view: View, needs: Needs) -> bool:
 
 
 def postpone() -> list[Candidate]:
-    """Return what a source lists while its answer needs more work: an empty page, after which the client asks on."""
+    """Return the rows of a query whose answer needs more work: an empty page, after which the client asks for
+    the next.
+    """
     return [("0", None, MAX_SCAN)] * 2
 
 
@@ -177,7 +183,7 @@ def _encoded(row: Mapping[str, Any]) -> str:
 
 
 def amounts(resources: Resources) -> Amounts:
-    """Resources for people and programs: scalars as numbers, the rest as text; `name(role)` when reserved."""
+    """Format resources for people and programs: scalars as numbers, the rest as text; `name(role)` when reserved."""
     found: Amounts = {}
     for entry in resources.without_details():
         name = entry.name if entry.role == "*" else f"{entry.name}({entry.role})"
@@ -220,7 +226,9 @@ def agent_state(agent: AgentEntry) -> str:
 
 
 def agent_mode(cluster: ClusterState, agent: AgentEntry | AgentRecord) -> str:
-    """What operators have requested: `down`, `drained`, `draining`, `cordoned`, `scheduled`, or nothing."""
+    """Return the mode that operators have requested for the agent: `down`, `drained`, `draining`, `cordoned`,
+    `scheduled`, or nothing.
+    """
     if cluster.schedule.is_down(agent.info):
         return "down"
     if agent.cordon is None:
@@ -611,7 +619,7 @@ SOURCES: Sources = {
 
 
 def status_row(view: View, problems: list[JsonObject], problem_count: int) -> StatusRow:
-    """The cluster in one row."""
+    """Return the row of the query `status`, which summarizes the cluster."""
     cluster = view.cluster
     unlisted = find_unlisted(cluster)
     listed = [agent for agent in cluster.agents.values() if agent.agent_id not in unlisted]

@@ -1,4 +1,4 @@
-"""The queries `queue`, `timeline` and `shares`.
+"""The leader's queries about waiting jobs and fair share: `queue`, `timeline` and `shares`.
 
 An asker who sees everything may give a `viewer` in `match`, and gets what that principal would. A gateway does so.
 """
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.timeline import Bar, TimelineRow
 
 MAX_BARS = 64
-"""For one host; the earliest are kept."""
+"""The most bars that the query `timeline` shows for one host; the earliest are kept."""
 _TEXTS: dict[WaitReason, str] = {
     "resources": "the job waits for running tasks to end",
     "priority": "jobs ahead in the queue go first",
@@ -126,7 +126,7 @@ def _queue(view: View, match: Mapping[str, str], after: int) -> Iterator[Candida
 
 
 class _Stay(NamedTuple):
-    """The tasks that share a bar."""
+    """The key of the tasks that share one bar in a host's timeline."""
 
     job: QueueEntry
     kind: Literal["running", "planned", "estimated"]
@@ -237,7 +237,9 @@ def _may_see_share(view: View, viewer: Viewer, row: ShareRow) -> bool:
 
 
 def _ranked_shares(state: SchedulingState, now_us: int) -> dict[UsageKey, ShareRow]:
-    """Those who have no job now are ranked too: their past use and their weight will count for their next job."""
+    """Rank the roles and users by share. Those who have no job now are ranked too: their past use and their weight will
+    count for their next job.
+    """
     sharing = {path for user in state.tree.users() for path in lineage(user.role.path)}
     held = {(path, ""): role.amounts for path, role in state.tree.roles.items() if path in sharing}
     held |= {(user.role.path, user.principal or "-"): user.amounts for user in state.tree.users()}
@@ -285,3 +287,4 @@ SOURCES: Sources = {
     "shares": (_shares, number_position),
     "demand": (demand_rows, number_position),
 }
+"""Query name -> (function that yields its rows from a position on, parser of that position)."""

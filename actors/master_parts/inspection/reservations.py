@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 
 MAX_USERS = 100
-"""Tasks named in the row of a shared volume."""
+"""The most tasks that the row of a shared volume names."""
 Position = tuple[int, int]
-"""The number of an agent, and the index of an entry in its total."""
+"""A query's cursor: the number of an agent, and the index of an entry in its total."""
 
 
 def position(after: str) -> Position:
@@ -41,7 +41,7 @@ def _agents(view: View, match: Mapping[str, str], after: Position) -> list[tuple
 
 
 def resources(view: View, match: Mapping[str, str], after: Position) -> Iterator[Candidate]:
-    """The entries of the registered agents."""
+    """Yield a row for each entry in the resources of the registered agents."""
     for number, agent in _agents(view, match, after):
         if isinstance(agent, AgentEntry) and agent.registered:
             free = agent.total.without(view.cluster.in_use(agent))
@@ -51,9 +51,9 @@ def resources(view: View, match: Mapping[str, str], after: Position) -> Iterator
 
 
 def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[Candidate]:
-    """The volumes. Those of an unreachable agent have that `state`, and no `resource`. An agent whose volumes are not
-    known gets one row without a `volume_id`, and with the `state` `recovering` or `unreachable`; it has the fields of
-    `match` so that it passes the filter.
+    """Yield a row for each volume. Those of an unreachable agent have that `state`, and no `resource`. An agent whose
+    volumes are not known gets one row without a `volume_id`, and with the `state` `recovering` or `unreachable`; it has
+    the fields of `match` so that it passes the filter.
 
     `prefix` matches the start of an id. With it, the first row has the `state` `visible`. The access filter removes
     that row together with the role's volumes, so the asker can tell hidden volumes from absent ones.

@@ -1,4 +1,6 @@
-"""What the leader's answers need to know of hosts that do not exist yet. A feature that starts hosts provides it."""
+"""The interface through which the leader's queries learn of hosts that could be started but do not exist yet. A feature
+that starts hosts implements it.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,7 @@ from mesos_actor.protocol.messages.values import AgentInfo
 
 
 class PossibleHosts(NamedTuple):
-    """Equal hosts that could be added. `number` is 0 if all have been."""
+    """A number of identical hosts that could be added to the cluster. `number` is 0 if all have been added."""
 
     info: AgentInfo
     number: int
@@ -20,21 +22,21 @@ class PossibleHosts(NamedTuple):
 
 
 class HostWait(NamedTuple):
-    """What is done about a job that waits for new hosts."""
+    """A description of what is being done for a job that waits for new hosts."""
 
     text: str
     is_starting: bool
 
 
 class HostSupply(Protocol):
-    """A source of hosts."""
+    """The interface of a feature that can start new hosts, as the leader's queries see it."""
 
     def possible_hosts(self) -> list[PossibleHosts]:
         """Return what could be added to the present hosts."""
         ...
 
     def wait_of(self, framework_id: FrameworkId) -> HostWait | None:
-        """None if no new host would help the job."""
+        """Return what is being done to get hosts for the job; None if no new host would help it."""
         ...
 
     def problems(self, now_us: int) -> Iterable[Any]:
@@ -42,5 +44,5 @@ class HostSupply(Protocol):
         ...
 
     def metrics(self, now_us: int) -> Metrics:
-        """Return its series."""
+        """Return the metrics of the host supply."""
         ...

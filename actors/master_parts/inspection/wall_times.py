@@ -8,7 +8,9 @@ from typing import Any
 from mesos_actor.actors.wall_clock import WallClock
 
 UNCONVERTED = frozenset({"elapsed_us", "maintenance_start_us", "maintenance_end_us", "next_run_us"})
-"""A duration, and the times that people or schedules have named by the wall clock."""
+"""The fields that are not converted after a clock jump: a duration, and the times that people or schedules have named
+by the wall clock.
+"""
 
 
 def row_by_wall_clock(row: Mapping[str, Any], what: str, clock: WallClock) -> Mapping[str, Any]:

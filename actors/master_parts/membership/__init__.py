@@ -1,1 +1,1 @@
-"""The master's agents: registration, failure detection, drains and maintenance. Start at `agents`."""
+"""The master's parts that manage agents: registration, failure detection, drains and maintenance. Start at `agents`."""

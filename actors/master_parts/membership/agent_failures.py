@@ -1,4 +1,4 @@
-"""Lost agents: pings, re-registration deadlines, and agents marked unreachable or gone.
+"""The master's handling of lost agents: pings, re-registration deadlines, and marking agents unreachable or gone.
 
 Source: Mesos src/master/master.cpp `SlaveObserver`, `markUnreachable`, `markGone`, `unregisterSlave`.
 """
@@ -62,7 +62,7 @@ from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 from mesos_actor.protocol.validation.hosts import removal_error
 
 STAGING_DOUBT_US = 10_000_000
-"""A task that has had no update this long after its launch is reconciled with its agent."""
+"""The time after its launch at which a task that has had no update is reconciled with its agent."""
 MAX_DOUBTS = 1_000
 """Limit on each of tasks, executors and kills checked per agent and ping; the rest follow later."""
 MAX_MARKED_AT_ONCE = 1_000
@@ -71,16 +71,23 @@ CALL_AFTER_US = 1_000_000
 """Delay before a new leader contacts the agents that have not re-registered. Agents notice by themselves that the old
 leader has died, but not that it hangs or is partitioned from the other masters."""
 CALL_TICK_US = 100_000
+"""The interval at which a new leader contacts further agents that have not re-registered."""
 CALLS_A_TICK = 100
-"""Each call may open a connection, and a handshake costs 2 ms: at most a fifth of a core."""
+"""The most agents that a new leader contacts in one tick. Each call may open a connection, and a handshake costs 2 ms:
+at most a fifth of a core.
+"""
 CALL_ROUNDS = 3
-"""After this many rounds the agents' own links have timed out, and they search for the leader themselves."""
+"""The number of rounds in which a new leader contacts its missing agents. After these the agents' own links have timed
+out, and they search for the leader themselves.
+"""
 AGENT_RECOVERY_US = 1_000
+"""A new leader's CPU time to register one agent, without its tasks (benchmarks/cluster/large.py)."""
 TASK_RECOVERY_US = 15
-"""A new leader's CPU time to register an agent, and each of its tasks (benchmarks/cluster/large.py)."""
+"""A new leader's CPU time for each task of a registering agent (benchmarks/cluster/large.py)."""
 MIN_RECOVERY_MS = 1_000
-"""A shorter recovery is not announced, because the agents' default back-off covers it."""
+"""The shortest recovery time that the leader announces to agents. Their default back-off covers a shorter one."""
 LOST_EPHEMERAL_TIMER = "lost-ephemeral"
+"""The name of the timer that removes ephemeral agents that stay unreachable."""
 MACHINE_DOWN = "Machine is `DOWN` for maintenance; start the agent again after: mesos-actor maintenance up HOST"
 
 
@@ -123,12 +130,14 @@ def due_kills(agent: AgentEntry) -> list[tuple[FrameworkId, TaskId, int]]:
 
 
 def _can_be_called(ctx: Context, agent: AgentEntry) -> bool:
-    """A master cannot dial an agent that has joined by an invitation, and reaches it only over that agent's link."""
+    """Whether the leader can open a connection to the agent. A master cannot dial an agent that has joined by an
+    invitation, and reaches it only over that agent's link.
+    """
     return not agent.key_id or bool(ctx.origin_of(node_of(agent.info.address)))
 
 
 class AgentFailures(TermPart):
-    """Detects and handles disconnected and lost agents."""
+    """The leader's part that detects and handles disconnected and lost agents."""
 
     def __init__(
         self,
@@ -237,7 +246,9 @@ class AgentFailures(TermPart):
         return (self.settings.ping_timeout_ms + self._recovery_ms()) * 1_000
 
     def _look_for_outage(self, ctx: Context) -> None:
-        """Agents whose loss was announced are no sign of an outage, nor of its absence."""
+        """Check whether most agents have fallen silent at once. Agents whose loss was announced are no sign of an
+        outage, nor of its absence.
+        """
         agents = [agent for agent in self.cluster.agents.values() if not (announcer_of_loss(agent) or agent.down)]
         silent = sum(not agent.connected or self.liveness.missed(agent.agent_id) > 1 for agent in agents)
         had_outage = self._outage.since_us is not None
@@ -293,7 +304,9 @@ class AgentFailures(TermPart):
             self.timers.arm(ctx, "call", self.settings.ping_interval_ms * 1_000)
 
     def _removable(self, ctx: Context, late: list[AgentId]) -> list[AgentId]:
-        """Those of the `late` agents that may be given up. Those not seen in this term may not while too many are."""
+        """Return the `late` agents that may be given up. Agents not seen in this term are spared while too many are
+        missing.
+        """
         silent = self.cluster.not_reregistered
         limit = self.settings.recovery_removal_limit_permille
         too_many = limit < 1_000 and self.recovered_agents > 0 and len(silent) * 1_000 > limit * self.recovered_agents
@@ -340,7 +353,7 @@ class AgentFailures(TermPart):
         )
 
     def _needs_comparison(self, speeds: SlowHosts) -> bool:
-        """Whether all agents should measure. An idle cluster whose hosts are slow alike is left in peace."""
+        """Whether all agents should measure their speed. An idle cluster whose hosts are equally slow need not."""
         return bool(speeds.slow) or any(self.cluster.agents[agent_id].tasks for agent_id in speeds.with_long_sample())
 
     @handles(Pong, sender=Sender.KNOWN_AGENT)
@@ -431,7 +444,7 @@ class AgentFailures(TermPart):
         self.liveness.open_window(agent.agent_id, ctx.now_us + window_ms * 1_000)
 
     def await_return(self, ctx: Context, record: AgentRecord) -> None:
-        """An unreachable agent is awaited only for a short time if it is ephemeral."""
+        """Start the short timeout for an unreachable agent's return, if the agent is ephemeral."""
         if record.info.ephemeral:
             self.timers.arm(ctx, LOST_EPHEMERAL_TIMER, self.settings.ephemeral_timeout_ms * 1_000)
 
@@ -442,7 +455,9 @@ class AgentFailures(TermPart):
         )
 
     def _give_up(self, ctx: Context, agent_id: AgentId, why: str) -> None:
-        """A silent agent that was to be removed is gone, unless it is known to hold what must not be lost."""
+        """Mark a silent agent unreachable. One that was to be removed is marked gone, unless it is known to hold what
+        must not be lost.
+        """
         agent = self.cluster.agents.get(agent_id)
         drain = None if agent is None else agent.drain
         if agent is None or drain is None or not drain.mark_gone:

@@ -1,4 +1,4 @@
-"""Registration of agents: new ones, returning ones, and two in one work directory.
+"""The master's handling of agents' registrations: new agents, returning ones, and two that share a work directory.
 
 Source: Mesos src/master/master.cpp `registerSlave`, `reregisterSlave`.
 """
@@ -61,15 +61,21 @@ from mesos_actor.protocol.validation.network import is_loopback
 Held = dict[tuple[FrameworkId, Role], Resources]
 """Resources found to be in use, by framework and role."""
 MAX_MISSING_TASKS = 10_000
-"""The missing tasks that one reply names, so that it fits a message. For more, the agent must register again."""
+"""The most missing tasks that one reply to a registration names, so that it fits a message. For more, the agent must
+register again.
+"""
 _NOT_KNOWN = (
     "Agent {} is not known here with this work directory: it left, was forgotten, or the directory is a copy; start it"
     " with an empty work directory to join as a new agent"
 )
 CLASH_US = 30_000_000
-"""An agent that returns after losing its address to another twice in this time runs beside it, not in its place."""
+"""The time window for detecting two running agents with one address. An agent that returns after losing its address to
+another twice in this time runs beside it, not in its place.
+"""
 MAX_UNFINISHED_BYTES = 1 << 30
-"""The parts that a leader keeps for all agents together. Above it, the largest registration must start again."""
+"""The most bytes of unfinished multi-part registrations that a leader keeps for all agents together. Above it, the
+largest registration must start again.
+"""
 
 
 # Re-registration: merges the tasks and executors that an agent reports into the master's state.
@@ -78,7 +84,9 @@ MAX_UNFINISHED_BYTES = 1 << 30
 
 
 class Rejoined(msgspec.Struct, eq=False):
-    """The result of the merge: the work that remains for the caller."""
+    """The result of merging a registering agent's tasks into the cluster state: the work that remains for the
+    caller.
+    """
 
     #: executors that the agent has, or that were launched with a missing task
     expected: set[tuple[FrameworkId, ExecutorId]] = set()
@@ -261,7 +269,7 @@ def _note_link(ctx: Context, entry: AgentEntry, sender: Address, has_broken: boo
 
 
 class Agents(TermPart):
-    """Agents: admission and registration."""
+    """The leader's part that admits and registers agents."""
 
     def __init__(
         self,
@@ -562,7 +570,7 @@ class Agents(TermPart):
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
 
     def _announce_task(self, ctx: Context, entry: AgentEntry, task: TaskEntry) -> None:
-        """Tell a framework of a task that the agent has reported and this leader did not know."""
+        """Notify a framework of a task that the agent has reported and this leader did not know."""
         if is_result_awaited(task):
             return
 
@@ -581,7 +589,7 @@ class Agents(TermPart):
             ctx.send(framework.address, update)
 
     def _correct_owners(self, ctx: Context, entry: AgentEntry, message: RegisterAgent) -> None:
-        """Tell the agent of the jobs that were taken over while it was away."""
+        """Notify the agent of the jobs that got a new owner while it was away."""
         for framework_id, info in message.frameworks:
             framework = self.cluster.frameworks.get(framework_id)
             if framework is not None and framework.job is not None and framework.info.principal != info.principal:
@@ -669,7 +677,7 @@ class Agents(TermPart):
 
 
 class RegistrationParts(TermPart):
-    """The unfinished registration of each agent."""
+    """The leader's part that reassembles agents' registrations that arrive in several messages."""
 
     def __init__(self, tables: TermTables, agents: Agents, authorizer: Authorizer) -> None:
         super().__init__(tables)

@@ -1,4 +1,5 @@
-"""Tells the batches of a restored backup which of their tasks have ended since, as far as the agents remember.
+"""Notifies the batches of a restored backup of the tasks that have ended since the backup, as far as the agents
+remember.
 
 A batch has acknowledged those ends, but in a log that the restore has discarded. While an agent is asked for its ends,
 it is in `cluster.recalling`. Meanwhile no task of such a batch counts as gone from that agent, and if the batches are
@@ -24,16 +25,23 @@ from mesos_actor.protocol.messages.values import EndCause, Status, TaskReport
 from mesos_actor.protocol.task_state import TERMINAL, Source, TaskState
 
 MAX_ENDS = 500_000
-"""The ends that a leader keeps. The fate of further tasks stays unknown, and the leader's log says so."""
+"""The most ended tasks that a leader keeps for restored batches. The fate of further tasks stays unknown, and the
+leader's log says so.
+"""
 POLL_US = 250_000
+"""The interval at which the leader checks whether the agents have reported their ended tasks."""
 GATHER_US = 20 * SECOND_US
-"""How long a new leader waits for all agents before it tells any end. A failure on one host can end a batch, which
-should have counted its successes on the other hosts by then."""
+"""How long a new leader waits for all agents before it reports any ended task to a restored batch. A failure on one
+host can end a batch, which should have counted its successes on the other hosts by then.
+"""
 IN_FLIGHT_US = 5 * SECOND_US
+"""How long ended tasks that were sent to a batch's scheduler count as possibly unread."""
 
 
 class EarlierEnds(TermPart):
-    """Does nothing unless a batch of a restored backup is left."""
+    """The leader's part that collects ended tasks from the agents after a restore, and reports them to the restored
+    batches. It does nothing unless such a batch is left.
+    """
 
     def __init__(self, tables: TermTables, history: History, offers: Offers, reconciling: Reconciling) -> None:
         super().__init__(tables)
@@ -130,7 +138,9 @@ class EarlierEnds(TermPart):
         self._reconciling.schedule_answers(ctx)
 
     def tell_again(self, ctx: Context, framework: FrameworkEntry) -> None:
-        """Tell a scheduler that has just subscribed, since its predecessor may not have stored the ends."""
+        """Resend the ended tasks to a scheduler that has just subscribed, since its predecessor may not have stored
+        them.
+        """
         _send_ends(ctx, framework, self._told.get(framework.framework_id, []))
 
     def are_in_flight(self, ctx: Context, framework: FrameworkEntry) -> bool:

@@ -19,11 +19,15 @@ from mesos_actor.protocol.messages.registry import SetCordon
 from mesos_actor.protocol.senders import Sender
 
 DEADLINE_SLACK_US = SECOND_US
-"""A repeated request names the same deadline, apart from its time in transit."""
+"""The tolerance within which two drain deadlines count as equal. A repeated request names the same deadline, apart from
+its time in transit.
+"""
 
 
 class EphemeralAgents(TermPart):
-    """Keeps no state: the agents repeat their requests, and the registry has the unreachable ones."""
+    """The leader's part that drains and removes ephemeral agents. It keeps no state: the agents repeat their requests,
+    and the registry has the unreachable ones.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient, failures: AgentFailures) -> None:
         super().__init__(tables)
@@ -55,7 +59,9 @@ class EphemeralAgents(TermPart):
 
     @timer(LOST_EPHEMERAL_TIMER)
     def remove_lost(self, ctx: Context, _rest: str) -> None:
-        """Runs while an ephemeral agent is unreachable."""
+        """Remove the ephemeral agents that have been unreachable for too long. The timer runs while any is
+        unreachable.
+        """
         inactive = self.cluster.inactive_agents.values()
         lost = [record for record in inactive if record.info.ephemeral and record.state == "unreachable"]
         if lost:

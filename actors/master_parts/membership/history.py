@@ -21,12 +21,15 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TERMINAL
 
 SAME_CLOCK_US = 1_000_000
-"""Smaller clock offsets are ignored: they are mostly message latency."""
+"""The threshold below which an agent's clock offset is ignored, since it is mostly message latency."""
 RECALL_TICK_US = 100_000
+"""The interval at which the leader sends further requests for agents' ended tasks."""
 RECALLS_A_TICK = 10
-"""Requests sent per tick. A reply with 100 tasks costs 1.5 ms: at most a seventh of a core."""
+"""The most requests for ended tasks that are sent per tick. A reply with 100 tasks costs 1.5 ms: at most a seventh of a
+core.
+"""
 RECALL_AGAIN_US = 10_000_000
-"""Timeout after which a request is retried."""
+"""The timeout after which a request for an agent's ended tasks is retried."""
 
 
 # Merges the ended tasks that agents remember from earlier terms into the leader's tables.
@@ -129,7 +132,7 @@ def _enter(
 
 
 class History(TermPart):
-    """Collects the tasks that ended before this term."""
+    """The leader's part that fetches from the agents the tasks that ended before this term."""
 
     def __init__(self, tables: TermTables) -> None:
         super().__init__(tables)

@@ -1,4 +1,5 @@
-"""Operator requests about hosts: cordons, drains and the maintenance schedule; and the evictions that follow.
+"""The master's handling of host maintenance: operators' cordons, drains and the maintenance schedule, and the evictions
+that follow.
 
 Source: Mesos src/master/http.cpp `drainAgent`, `deactivateAgent`, `updateMaintenanceSchedule`.
 """
@@ -46,11 +47,13 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TERMINAL
 
 PASS_US = 500_000
+"""The interval between passes over the draining agents."""
 MAX_KILLS_PER_PASS = 1_000
+"""The most tasks that one pass over the draining agents kills."""
 REPEAT_PASSES = 4
-"""Unchanged inverse offers are sent again after this many passes."""
+"""The number of passes after which unchanged inverse offers are sent again."""
 EMPTY_PASSES = 20
-"""How long an empty list of inverse offers is repeated."""
+"""The number of passes for which an empty list of inverse offers is repeated."""
 
 
 def _main_task_of(task: TaskEntry) -> tuple[FrameworkId, str]:
@@ -64,7 +67,7 @@ def _main_task_of(task: TaskEntry) -> tuple[FrameworkId, str]:
 
 
 class Drains(TermPart):
-    """Carries out the drains that `Hosts` has recorded."""
+    """The leader's part that evicts the tasks of draining hosts. `Hosts` records the drains."""
 
     def __init__(self, tables: TermTables, kills: Kills, failures: AgentFailures) -> None:
         super().__init__(tables)
@@ -208,7 +211,9 @@ class Drains(TermPart):
 
 
 class Hosts(TermPart):
-    """Stores the requests in the registry and applies them to offers. `Drains` evicts the tasks."""
+    """The leader's part that stores cordons, drains and the maintenance schedule in the registry, and applies them to
+    offers. `Drains` evicts the tasks.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers, quarantine: Quarantine) -> None:
         super().__init__(tables)

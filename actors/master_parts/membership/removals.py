@@ -1,4 +1,6 @@
-"""What follows when an agent is gone: its key is retired, and then only the number of its id is remembered."""
+"""The clean-up after an agent is removed for good: its key is retired, and then only the number of its id is
+remembered.
+"""
 
 from __future__ import annotations
 
@@ -16,16 +18,21 @@ from mesos_actor.protocol.messages.registry import (
 )
 
 TIMER = "removals"
+"""The name of the timer that retires the keys of gone agents and forgets their records."""
 KEY_US = SECOND_US
-"""A revocation closes the agent's connection, on which the request to exit must arrive first."""
+"""The delay before a gone agent's key is retired. A revocation closes the agent's connection, on which the request to
+exit must arrive first.
+"""
 RECORD_US = 60 * SECOND_US
-"""For this long the agent is listed as gone, for those who watch it leave."""
+"""How long a removed agent is still listed as gone, for those who watch it leave."""
 REFUSED_US = 600 * SECOND_US
 """The pause after the registry has refused, since each refusal is a warning in the log."""
 
 
 class Removals(TermPart):
-    """Runs while the registry has records of gone agents, so a new leader completes what the last one began."""
+    """The leader's part that retires the keys of gone agents and forgets their records. It runs while the registry has
+    such records, so a new leader completes what the last one began.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)

@@ -29,10 +29,13 @@ from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 from mesos_actor.protocol.validation.rules import framework_error
 
 MAX_ORPHANS = 100_000
+"""The most orphans that a leader keeps: running frameworks that the restored backup lacks."""
 
 
 class Restores(TermPart):
-    """Does nothing in a cluster that was never restored."""
+    """The leader's part that keeps the frameworks and tasks that are newer than a restored backup. It does nothing in a
+    cluster that was never restored.
+    """
 
     def __init__(self, tables: TermTables, ends: EarlierEnds) -> None:
         super().__init__(tables)
@@ -54,7 +57,7 @@ class Restores(TermPart):
         self.cluster.restore.founded_us = min(self.cluster.restore.founded_us or record.since_us, record.since_us)
 
     def keep_orphans(self, ctx: Context, message: RegisterAgent) -> None:
-        """Enter the agent's frameworks that a restore has lost."""
+        """Add the agent's frameworks that the restored backup lacks to the leader's tables, as orphans."""
         if not self._skipped:
             return
 
@@ -98,7 +101,7 @@ class Restores(TermPart):
         return [name for name in unknown if is_lost(id_number(name))]
 
     def note_unknown_agent(self, ctx: Context, message: RegisterAgent) -> None:
-        """Name the work of an agent that is turned away. Its launcher keeps the tasks."""
+        """Report the work of an unknown agent whose registration is refused. Its launcher keeps the tasks."""
         if self._skipped and message.frameworks:
             jobs = named([info.name for _, info in message.frameworks])
             ctx.warn("agent_not_in_backup", host=message.info.hostname, text=f"tasks of {jobs} run on there, unmanaged")
@@ -111,7 +114,7 @@ class Restores(TermPart):
         return task.launched_us < self.cluster.restore.founded_us or self.cluster.restore.holds(job)
 
     def report_tasks(self, ctx: Context, tasks: Iterable[TaskEntry]) -> None:
-        """Tell connected jobs of those `tasks` that have run since before the restore."""
+        """Notify connected jobs of those `tasks` that have run since before the restore."""
         if not self._skipped:
             return
 

@@ -1,4 +1,6 @@
-"""Passes an agent's report of slow starts on: to the tasks' rows, and to the schedulers, whose deadlines must wait."""
+"""Forwards an agent's report of tasks that start slowly: to the tasks' rows, and to the schedulers, whose deadlines
+must wait.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,7 @@ def apply_slow_starts(ctx: Context, cluster: ClusterState, agent: AgentEntry, st
 
 
 def _fetching_tasks(cluster: ClusterState, agent: AgentEntry, start: SlowStart) -> list[TaskEntry]:
-    """An agent is believed only about its own tasks."""
+    """Find the tasks that a slow start concerns. An agent is believed only about its own tasks."""
     framework = cluster.frameworks.get(start.framework_id)
     if framework is None or start.fetch == FetchState.NONE:
         return []
@@ -38,7 +40,7 @@ def _fetching_tasks(cluster: ClusterState, agent: AgentEntry, start: SlowStart) 
 
 
 def _set_staging_message(cluster: ClusterState, task: TaskEntry, message: str) -> None:
-    """Progress is no change of state, so the history gets no new step."""
+    """Set the message of a task that is starting. Progress is no change of state, so the history gets no new step."""
     time_us, state, reason, _ = task.history[0]
     if state == TaskState.STAGING:
         task.history[0] = (time_us, state, reason, message)

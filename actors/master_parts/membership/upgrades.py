@@ -1,4 +1,4 @@
-"""The leader's part in finishing an upgrade: it stores the cluster's new release, and tells the agents."""
+"""The leader's handling of the last step of an upgrade: stores the cluster's new release, and notifies the agents."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from mesos_actor.protocol.senders import Sender
 
 
 class Upgrades(TermPart):
-    """Handles FinishUpgrade. The registry refuses the command while another master lags or is silent."""
+    """The leader's part that handles FinishUpgrade, the request to raise the cluster's release. The registry refuses
+    the command while another master lags or is silent.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient, failures: AgentFailures) -> None:
         super().__init__(tables)

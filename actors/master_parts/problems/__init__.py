@@ -1,4 +1,5 @@
-"""Problems: what in the cluster needs a person, in the words that `status`, the web page and alerts share.
+"""The package that finds the cluster's problems: the faults that need a person's attention, worded once for `status`,
+the web page and alerts.
 
     schedulers of jobs ─▶ reports ─▶ the framework's entry ─┐
     agents' conditions, the masters' conditions ────────────┴─▶ listing ─▶ the queries `problems` and `status`

@@ -1,4 +1,6 @@
-"""Problems of agents' addresses and links. The leader compares what agents announce with what it sees."""
+"""Detects problems with agents' addresses and network links. The leader compares what agents announce with what it
+sees.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +15,11 @@ from mesos_actor.protocol.ids import host_of
 from mesos_actor.protocol.validation.network import is_loopback
 
 SHOWN_US = 300 * SECOND_US
-"""Breaks of a link, and a clash of addresses, count for so long."""
+"""How long the break of an agent's link, or a clash of addresses, counts towards a problem."""
 MIN_BREAKS = 3
+"""The number of recent breaks of an agent's link that make a problem."""
 MAX_SHARED = 5
-"""Addresses of several hosts that get a problem each."""
+"""The most addresses shared by several hosts that get a problem each."""
 _ADVERTISE = "with --advertise and an address by which other hosts reach it"
 
 

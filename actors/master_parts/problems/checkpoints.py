@@ -1,4 +1,4 @@
-"""The problem of checkpoints that could end with their hosts, because the cluster has no permanent host."""
+"""Detects the problem that checkpoints could be lost with their hosts, because the cluster has no permanent host."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ def lacks_host_for_checkpoints(view: View) -> bool:
 
 
 def of_checkpoints(view: View) -> Iterator[Problem]:
-    """A new job is refused in such a cluster, but a job may be older than the cluster's hosts."""
+    """Yield a problem if checkpoints could be lost with their hosts. A new job is refused in such a cluster, but a job
+    may be older than the cluster's hosts.
+    """
     ending = [agent for agent in view.cluster.ephemeral.values() if agent.has_checkpoints and agent.ends_us]
     if ending and lacks_host_for_checkpoints(view):
         yield Problem(

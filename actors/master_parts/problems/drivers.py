@@ -19,11 +19,13 @@ from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.validation.quotas import lineage
 
 GRACE_US = 20 * SECOND_US
-"""A job may just submit others, and end."""
+"""How long a driver's job must have waited before the driver counts as blocking it. A job may just submit others, and
+end.
+"""
 MAX_CHECKED = 10
-"""Waiting jobs, and demands of each, that are compared with the hosts."""
+"""The most waiting jobs, and the most demands of each, that are compared with the hosts."""
 SMALLEST_TASK = Resources.parse("cpus:0.01;mem:32")
-"""Stands for the tasks of a framework that declares no demand."""
+"""The resources assumed for a task of a framework that declares no demand."""
 
 
 def of_drivers(view: View) -> Iterator[Problem]:

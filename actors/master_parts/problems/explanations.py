@@ -55,14 +55,15 @@ if TYPE_CHECKING:
 
 
 MAX_HOLDERS = 3
+"""The most holders of a host's resources, or hosts kept for a framework, that `why` names."""
 MAX_SHAPES = 10
-"""Demands of one role that are compared with the agent."""
+"""The most demands of one role that `why` compares with an agent."""
 MAX_RECENT = 10
-"""Events shown with the subject of `why`."""
+"""The most recent events that `why` shows with its subject."""
 MAX_EXPLAINED_HOSTS = 100
-"""`why JOB` looks at so many hosts, unless it is asked for all."""
+"""The most hosts that `why JOB` examines, unless it is asked for all."""
 MAX_DETAILED = 100
-"""Agents for which `why` works out the shortage and its holders."""
+"""The most agents for which `why` works out the shortage and its holders."""
 _UNNAMED = {
     "taken": "nothing is free",
     "reserved": "what is free is reserved for other roles",
@@ -266,7 +267,7 @@ def _why_agent(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
 
 
 def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
-    """What a drain of the agent does with the framework's tasks; empty without a drain."""
+    """Describe what a drain of the agent does with the framework's tasks; empty without a drain."""
     if agent.drain is None:
         return ""
     if not agent.connected:
@@ -527,4 +528,4 @@ SOURCES: queries.Sources = {
     "volumes": (reservations.volumes, reservations.position),
     **queue.SOURCES,
 }
-"""All queries of a master."""
+"""The table of all queries of a master, by name."""

@@ -1,4 +1,6 @@
-"""The problems of stored work that the leader cannot handle: invalid labels, suspended jobs and paused timers."""
+"""Reports the problems with stored work that the leader cannot handle: invalid labels, suspended jobs and paused
+timers.
+"""
 
 from __future__ import annotations
 
@@ -65,5 +67,5 @@ def of_paused_timers(view: View) -> Iterator[Problem]:
 
 
 def _describe(view: View, failure: Failure) -> str:
-    """The error may quote any team's data."""
+    """Describe a failure of the leader for this viewer. The error may quote any team's data."""
     return f"{failure.step} ({failure.error})" if view.viewer.sees_all else failure.step

@@ -1,4 +1,4 @@
-"""The problems of hosts: their conditions, their absences, and drains and moves that do not end."""
+"""Detects problems with hosts: their conditions, their absences, and drains and moves that do not end."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ from mesos_actor.protocol.messages.values import Condition
 from mesos_actor.protocol.slowness import timings_text
 
 MAX_HELD = 20
-"""The removals, and the moves of volumes, that get a problem each."""
+"""The most stalled removals of hosts, and the most stalled moves of volumes, that get a problem each."""
 DRAIN_GRACE_US = 600 * SECOND_US
-"""A drain is reported once it has overrun its deadline by this much."""
+"""The time by which a drain must overrun its deadline to be reported as a problem."""
 _CONDITIONS = {
     "disk-full": ("a full disk", "Free space on the file system of the agent's work directory."),
     "disk-read-only": ("a read-only disk", "Repair the file system, and mount it for writing."),
@@ -75,11 +75,11 @@ _CONDITIONS = {
 
 
 class _Absence(NamedTuple):
-    """The words for hosts that are unreachable for one cause."""
+    """The texts of the problem about hosts that are unreachable for one cause."""
 
     of_one: str
     of_many: str
-    """These two complete the title, after a host's name or the number of hosts."""
+    """The end of the title after a number of hosts. `of_one` is the end after one host's name."""
     text: str
     remedy: str
 
@@ -106,7 +106,7 @@ _ABSENCES = {
         "returns by itself when the launcher answers.",
     ),
 }
-"""By the cause that the agent has told before its absence."""
+"""The texts for unreachable hosts, by the cause that the agent reported before its absence."""
 _UNEXPLAINED = _Absence(
     of_one="is unreachable",
     of_many="are unreachable",

@@ -1,4 +1,4 @@
-"""The problem of tasks that will soon be ended at their idle limit."""
+"""Reports the problem of tasks that will soon be ended at their idle limit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Warns of a service that keeps its data where the next restart deletes it."""
+"""Warns of a service that keeps its data in an image's VOLUME without a persistent volume, where the next restart
+deletes it.
+"""
 
 from __future__ import annotations
 

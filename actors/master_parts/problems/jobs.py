@@ -1,4 +1,6 @@
-"""The problems of one job: the faults that its scheduler reports, and what keeps its tasks from starting."""
+"""Detects the problems of one job: the faults that its scheduler reports, and the obstacles that keep its tasks from
+starting.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,7 @@ from mesos_actor.protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind
 from mesos_actor.protocol.task_state import NEVER_RAN, Notice, TaskState
 
 FRAMEWORK_GRACE_US = 5 * SECOND_US
-"""After a change of leader, schedulers reconnect within this time."""
+"""The time that schedulers get to reconnect after a change of leader, before their absence is a problem."""
 FAULT_GRACE_US: dict[FaultKind, int] = {
     "unplaced": 5 * SECOND_US,
     "stranded": 5 * SECOND_US,
@@ -45,12 +47,13 @@ FAULT_GRACE_US: dict[FaultKind, int] = {
 }
 """How long a fault must last to be a problem: every task waits for an offer, and for its first check."""
 WAITING = frozenset({"unplaced", "starved"})
-"""The faults of tasks that wait for a host."""
+"""The kinds of fault that mean that a task waits for a host."""
 MAX_DEMANDS = 10
-"""Demands of one framework that are compared with the hosts."""
+"""The most demands of one framework that are compared with the hosts."""
 FAILED_LAUNCHES = 3
-"""So many failures in a row are a problem, until a task starts or for FAILURES_SHOWN_US after the last."""
+"""The number of failed launches in a row that make a problem."""
 FAILURES_SHOWN_US = 600 * SECOND_US
+"""How long failed launches stay a problem after the last one, unless a task starts."""
 
 
 def of_framework(
@@ -126,7 +129,7 @@ def _waits_its_turn(view: View, finder: ObstacleFinder, service: FrameworkEntry,
 
 
 def _obstacle_of_gang(finder: ObstacleFinder, batch: FrameworkEntry) -> Obstacle | None:
-    """What keeps the ranks of a gang from starting together, although each of them would fit."""
+    """Return the obstacle that keeps the ranks of a gang from starting together, although each of them would fit."""
     gangs = (Needs.of(demand) for demand in batch.demands[:MAX_DEMANDS] if demand.gang)
     return next(filter(None, map(finder.obstacle, gangs)), None)
 
@@ -136,7 +139,9 @@ def _number(framework: FrameworkEntry) -> str:
 
 
 def of_failed_launches(framework: FrameworkEntry, now_us: int) -> Iterator[Problem]:
-    """Yield a problem if all recent launches of an author's framework have failed. Ours report their own faults."""
+    """Yield a problem if all recent launches of a user-written framework have failed. Built-in schedulers report their
+    own faults.
+    """
     # The time of each recent end, and the cause if it is a failure. The tasks of one rescinded offer count once.
     ends = list({(refusal.time_us, refusal.text) for refusal in framework.refusals})
     for task in islice(reversed(framework.completed), FAILED_LAUNCHES):
@@ -167,7 +172,9 @@ def of_failed_launches(framework: FrameworkEntry, now_us: int) -> Iterator[Probl
 
 
 def of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
-    """Yield a problem if a service's listed addresses refuse. Its instances are alike, so a few stand for all."""
+    """Yield a problem if a service's listed addresses refuse connections. Its instances are alike, so a few stand for
+    all.
+    """
     for task in islice(framework.tasks.values(), MAX_NAMED):
         for time_us, _, reason, message in task.history:
             if reason == Notice.ONLY_LOOPBACK and task.state is TaskState.RUNNING:
@@ -186,7 +193,7 @@ def of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
 
 
 def _obstacle(finder: ObstacleFinder, framework: FrameworkEntry) -> Obstacle | None:
-    """What keeps one of the tasks that the framework has declared from every host."""
+    """Return the obstacle that keeps one of the framework's declared tasks from every host."""
     if framework.time_refusal:
         cause, _, _ = framework.time_refusal.partition("; ")
         return Obstacle(

@@ -41,11 +41,13 @@ if TYPE_CHECKING:
 
 
 MAX_EQUAL_JOBS = 10
+"""The most dormant jobs of one user with equal demands that are examined for problems."""
 MAX_REPEATED_JOBS = 200
-"""Of other users' dormant jobs, so many are examined although an earlier one wants the same. Each costs about 0.1 ms,
-and a leader that stands still for a second is voted out."""
+"""The most dormant jobs of other users that are examined although an earlier job has the same demands. Each costs about
+0.1 ms, and a leader that stalls for a second is voted out.
+"""
 MAX_IN_STATUS = 20
-"""Problems in the row of `status`; its `problem_count` has the total."""
+"""The most problems in the row of `status`; its `problem_count` has the total."""
 _UNEXAMINED = Problem(
     kind="jobs-unexamined",
     severity="warning",
@@ -171,3 +173,4 @@ SOURCES: Sources = {
     "fit": (fit_rows, number_position),
     "memory-share": (memory_share_rows, number_position),
 }
+"""Query name -> (function that yields its rows from a position on, parser of that position)."""

@@ -1,4 +1,4 @@
-"""The problems of the masters: their conditions, and the leader's backlog and clock."""
+"""Detects problems with the masters: their conditions, and the leader's backlog and clock."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from mesos_actor.protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION,
 from mesos_actor.protocol.messages.values import Condition
 
 HEAVY_USER = "heavy-user"
-"""The kind of problem that names a user, and so is not for everybody's eyes."""
+"""The kind of the problem that names a user as a cause of the backlog, and so is not shown to everybody."""
 HEAVY_MESSAGES = 10
-"""A user with fewer waiting messages is not named as a cause of the backlog."""
+"""The fewest waiting messages for which a user is named as a cause of the leader's backlog."""
 
 
 def of_masters(view: View) -> Iterator[Problem]:

@@ -1,4 +1,4 @@
-"""The problems of users' rights: tasks that run as root, and jobs whose owner has left or has no valid key."""
+"""Detects problems with users' rights: tasks that run as root, and jobs whose owner has left or has no valid key."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.protocol.messages.history import DAY_US
 
 RENEWAL_GRACE_US = 7 * DAY_US
-"""For this long after a key has expired, its holder may just not have needed a new one yet."""
+"""The time after a key's expiry before that is a problem. Its holder may just not have needed a new key yet."""
 
 
 def of_root_users(view: View) -> Iterator[Problem]:

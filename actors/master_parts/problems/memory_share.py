@@ -18,7 +18,7 @@ from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.protocol.validation.quotas import lineage
 
 MEM_PER_CPU_MIB = 1_024
-"""For a cluster without hosts."""
+"""The memory that goes with each cpu of a task, in a cluster without hosts."""
 
 
 def memory_share_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:
@@ -69,7 +69,9 @@ def _share_of_hosts(view: View, needs: Needs) -> int:
 
 
 def _shares_of_quotas(view: View, needs: Needs) -> Iterator[int]:
-    """A default must not be what keeps a task or a gang outside its quota."""
+    """Yield each bound that a quota puts on the task's default memory. A default must not be what keeps a task or a
+    gang outside its quota.
+    """
     for role in lineage(needs.role):
         quota = view.cluster.quotas.get(Role(role))
         for limits in () if quota is None else (quota.limits, quota.user_limits):

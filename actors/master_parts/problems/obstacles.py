@@ -1,4 +1,4 @@
-"""Finds what keeps a task from every host even if all were empty, and answers the query `fit`."""
+"""Finds the obstacle that would keep a task from every host even if all were empty, and answers the query `fit`."""
 
 from __future__ import annotations
 
@@ -26,18 +26,21 @@ from mesos_actor.protocol.resources.text import SIZED_NAMES, amount_text
 from mesos_actor.protocol.validation.quotas import lineage
 
 MAX_WORK = 200_000
-"""The work of one query, in units of about 1 us. Beyond it, no further search begins. At twice as much, a search
-is given up."""
+"""The work budget of one query for obstacles, in units of about 1 us. Beyond it, no further search begins. At twice as
+much, a search is given up.
+"""
 WORK_PER_SEARCH = 30
+"""The fixed cost of one search for an obstacle, in the units of MAX_WORK."""
 WORK_PER_HOST = 10
+"""The cost of comparing a task with one host, in the units of MAX_WORK."""
 AWAY_GRACE_US = 5 * SECOND_US
-"""An agent that restarts, or looks for a new leader, is back within this time."""
+"""The time within which an agent that restarts, or looks for a new leader, is expected back."""
 AnyAgent = AgentEntry | AgentRecord
 _OF_SIZE = (Misfit.TOO_SMALL, Misfit.PORT_CLOSED, Misfit.PORT_TAKEN, Misfit.TOO_FEW_PORTS)
 
 
 class Obstacle(NamedTuple):
-    """Why a task cannot start, and what would help, each as a part of a sentence."""
+    """The reason why a task cannot start, and the remedy, each as a part of a sentence."""
 
     text: str
     remedy: str
@@ -68,7 +71,9 @@ def _limits_of(quota: Quota) -> Iterator[tuple[str, int, str]]:
 
 
 class ObstacleFinder:
-    """Compares tasks with the hosts of one view. Those that may return or be started count too."""
+    """A search for the reason why no host can take a task. It examines the hosts of one view, including those that may
+    return or be started.
+    """
 
     def __init__(self, view: View) -> None:
         self._cluster = cluster = view.cluster
@@ -78,7 +83,7 @@ class ObstacleFinder:
             self._hosts += _imagine(possible)
         self._work_left = MAX_WORK
         self.is_cut_short = False
-        """Whether a question was left open for lack of work."""
+        """Whether a search was left unfinished because the work budget ran out."""
         self._found: dict[tuple[Needs, bool], Obstacle | None] = {}
         self._has_unlisted_ports = not cluster.access.enforced or cluster.access.has(view.viewer.principal, "all")
 

@@ -1,4 +1,4 @@
-"""The row of one problem, and the helpers that word it."""
+"""The record of one problem in the cluster, and helpers that format its text."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import msgspec
 
 Severity = Literal["critical", "warning"]
 MAX_NAMED = 3
-"""Names listed in one sentence; the others are counted."""
+"""The most names that one sentence of a problem lists; the others are counted."""
 MAX_QUOTED_CHARS = 300
-"""How much of a client's text a problem repeats. `status` has many problems in one row."""
+"""The most characters of a client's text that a problem repeats. `status` has many problems in one row."""
 _PLAIN = re.compile(r"[\w@%+=:,./][\w@%+=:,./-]*", re.ASCII)
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that needs a person. docs/operate/monitoring.md lists the kinds."""
+    """A report of one fault in the cluster that needs a person's attention."""
 
     kind: str
     severity: Severity
@@ -30,11 +30,11 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     command: str = ""
     """The next command to run, quoted for a shell."""
     since_us: int = 0
-    """When it began, as far as this leader knows; 0: unknown."""
+    """When the problem began, as far as this leader knows; 0: unknown."""
     count: int = 1
-    """How many agents or instances it concerns."""
+    """The number of agents or instances that the problem concerns."""
     agent_id: str = ""
-    """The agent that it concerns, or the first of several."""
+    """The agent that the problem concerns, or the first of several."""
     framework_id: str = ""
     task_id: str = ""
     role: str = ""
@@ -58,13 +58,13 @@ def quoted(text: str) -> str:
 
 
 def named(names: Sequence[str], most: int = MAX_NAMED) -> str:
-    """`a, b, c and 7 more`."""
+    """Format a list of names as `a, b, c and 7 more`."""
     more = f" and {len(names) - most:,} more" if len(names) > most else ""
     return ", ".join(names[:most]) + more
 
 
 def counted(count: int, singular: str, many: str = "") -> str:
-    """`1 instance`, `2 instances`. `many` defaults to `one` with an s."""
+    """Format a count with its noun: `1 instance`, `2 instances`. `many` defaults to `singular` with an s."""
     return f"{count:,} {singular if count == 1 else many or singular + 's'}"
 
 

@@ -1,4 +1,4 @@
-"""The leader's part that takes the progress reports of jobs' schedulers."""
+"""The leader's handling of the progress reports that jobs' schedulers send."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from mesos_actor.protocol.senders import Sender
 
 
 class ProgressReports(TermPart):
-    """Keeps the latest report of each job in memory. Only that of a dormant job outlives the leader."""
+    """The leader's part that keeps the latest progress report of each job in memory. Only that of a dormant job
+    outlives the leader.
+    """
 
     def __init__(self, tables: TermTables, on_stored: Callable[[FrameworkEntry], None]) -> None:
         super().__init__(tables)
@@ -21,7 +23,7 @@ class ProgressReports(TermPart):
 
     @handles(ReportProgress, sender=Sender.FRAMEWORK)
     def on_report(self, ctx: Context, framework: FrameworkEntry, message: ReportProgress) -> None:
-        """Only our own schedulers are believed."""
+        """Store a progress report, if it comes from a built-in scheduler."""
         if framework.job is None:
             ctx.warn("unexpected_message", kind="ReportProgress", sender=framework.address)
             return

@@ -1,4 +1,4 @@
-"""Names the work that a restore holds, and the work that is newer than the restored backup."""
+"""Reports the problems after a restore from a backup: jobs that are held, and work that is newer than the backup."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, TERMINAL
 
 MAX_LISTED = 20
+"""The most held jobs that the problem of a restore names."""
 MAX_NAME_CHARS = 64
+"""The most characters of a held job's name that the problem shows."""
 
 
 def of_held_jobs(view: View) -> Iterator[Problem]:

@@ -1,4 +1,6 @@
-"""The problem of tasks whose start hangs on a path, on a name service, or on the source of an image or a file."""
+"""Reports the problem of tasks whose start hangs on a path, on a name service, or on the source of an image
+or a file.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +56,9 @@ def of_slow_starts(view: View) -> Iterator[Problem]:
 
 
 def _still_hanging(view: View, agent: AgentEntry) -> Iterator[tuple[FrameworkId, _Hanging]]:
-    """An agent is believed only about its own tasks, and only until they have started or ended."""
+    """Find the agent's reported starts that still hang. An agent is believed only about its own tasks, and only until
+    they have started or ended.
+    """
     for start in agent.slow_starts:
         framework = view.cluster.frameworks.get(start.framework_id)
         if framework is None or start.fetch == FetchState.ADVANCING or not view.viewer.sees(start.framework_id):

@@ -1,4 +1,4 @@
-"""The problems of hosts on which every task fails quickly."""
+"""Reports the problem of hosts on which every task fails quickly."""
 
 from __future__ import annotations
 
@@ -14,16 +14,18 @@ from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.actors.master_parts.state.suspects import Suspect
 
 SUSPICIOUS_FRAMEWORKS = 3
-"""A streak with tasks of this many frameworks is reported even without a comparison, which short batches never give."""
+"""The number of frameworks in a host's failure streak at which the streak is reported even without a comparison, which
+short batches never give.
+"""
 SHOWN_US = 600 * SECOND_US
 """How long a streak is reported after its last failure, if no measure is in force."""
 
 MAX_SUSPECTS = 20
-"""Hosts that get a problem each, the longest streaks first."""
+"""The most suspect hosts that get a problem each, the longest streaks first."""
 
 
 def of_suspects(view: View) -> Iterator[Problem]:
-    """Yield a problem for each such host that no operator has cordoned."""
+    """Yield a problem for each host on which every task fails quickly, unless an operator has cordoned it."""
     cluster = view.cluster
     long = [pair for pair in cluster.suspects.items() if len(pair[1].streak) >= cluster.settings.quarantine_failures]
     long.sort(key=lambda pair: (-pair[1].until_us, -len(pair[1].blames), -len(pair[1].streak)))
@@ -40,7 +42,9 @@ def of_suspects(view: View) -> Iterator[Problem]:
 
 
 def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool) -> Iterator[Problem]:
-    """Only a problem with a `framework_id` names tasks, so that the others may be shown to everybody."""
+    """Return the problem of one suspect host. Only a problem with a `framework_id` names tasks, so that the others may
+    be shown to everybody.
+    """
     host = agent.info.hostname
     frameworks = len({failure.task.framework_id for failure in suspect.streak})
     problem = partial(

@@ -1,4 +1,6 @@
-"""Names the next step of an upgrade: the masters that lag, the hosts that lag, and the command that finishes it."""
+"""Reports the next step of an unfinished upgrade as a problem: the masters that lag, the hosts that lag, and the
+command that finishes the upgrade.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,9 @@ from mesos_actor.protocol.ids import node_of
 
 
 def of_upgrade(view: View) -> Iterator[Problem]:
-    """Yield nothing if all daemons run one release, to which the upgrade is finished."""
+    """Yield the problems of an unfinished upgrade; nothing if all daemons run one release, to which the upgrade is
+    finished.
+    """
     cluster = view.cluster
     masters = {name: releases.parse_release(text) for name, text in cluster.follower_releases.items()}
     masters[node_of(view.leader).removeprefix("tcp://")] = releases.THIS

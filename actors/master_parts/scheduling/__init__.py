@@ -1,4 +1,4 @@
-"""The scheduler core: decides which waiting job gets which host, when, and what must make way for it.
+"""The scheduler core: decides which waiting job gets which host and when, and which tasks are preempted for it.
 
 It rests on one question, which one function answers: **how many tasks of this resource request fit in this free
 capacity?** (`fit`)

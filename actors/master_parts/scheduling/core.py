@@ -1,4 +1,5 @@
-"""`SchedulerCore`: all that the master tells the scheduler core, and asks of it.
+"""The module of `SchedulerCore`, the interface through which the master reports events to the scheduler core and gets
+allocations.
 
 The allocation follows Mesos (src/master/allocator/mesos/hierarchical.cpp), with four differences. Freed resources are
 offered at once, not at the next batch. Users have shares, and past use counts. A framework may declare its demand: it
@@ -37,7 +38,9 @@ from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.resources.ranges import Ranges
 
 DECLINED_US = 600 * 1_000_000
-"""No start is planned on a declined agent for this long after the filter, or it would be emptied again and again."""
+"""How long after the end of its filter no start is planned on a declined agent, which would otherwise be emptied again
+and again.
+"""
 
 
 def _subtrees(nodes: Iterable[RoleNode | None]) -> Iterator[str]:
@@ -47,7 +50,7 @@ def _subtrees(nodes: Iterable[RoleNode | None]) -> Iterator[str]:
 
 
 class SchedulerCore:
-    """Decides who is offered what.
+    """The master's resource allocator, which decides which framework is offered which resources.
 
     The master reports which agents and frameworks exist, and which resources are used or returned. It calls `allocate`
     after every event that could lead to an offer. Allocated resources count as taken until `recover` returns them or
@@ -109,7 +112,7 @@ class SchedulerCore:
             self.state.update_job(job)
 
     def revive(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
-        """End the suppression of these roles, or with none of all, and drop the framework's filters for them."""
+        """End the suppression of these roles, or of all if none is given, and drop the framework's filters for them."""
         for job in self._jobs_in(framework, roles):
             self.state.frameworks[framework].suppressed.discard(job.role)
             self.state.filters.drop_job(job)
@@ -117,7 +120,7 @@ class SchedulerCore:
             self.state.update_job(job)
 
     def suppress(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
-        """Offer the framework nothing in these roles, or with none in all, until it revives."""
+        """Offer the framework nothing in these roles, or in all if none is given, until it revives."""
         for job in self._jobs_in(framework, roles):
             self.state.frameworks[framework].suppressed.add(job.role)
             self.state.update_job(job)
@@ -145,7 +148,7 @@ class SchedulerCore:
             self.state.update_job(job)
 
     def set_preferences(self, framework: FrameworkId, preferences: Preferences) -> None:
-        """Say whose a known framework is, and how it takes its turns."""
+        """Set the owner and the scheduling preferences of a known framework."""
         self.state.set_preferences(framework, preferences)
 
     def set_has_driver(self, workers: QueueEntry, *, has_driver: bool) -> None:
@@ -421,11 +424,13 @@ class SchedulerCore:
             self.state.update_share_roles(tree.jobs_within(tree.roles[role]))
 
     def use_facts(self, facts: HostFacts) -> None:
-        """Ask `facts` about hosts and tasks. They read tables that contain this core, so they are made after it."""
+        """Set the source of facts about hosts and tasks. The source reads tables that contain this core, so it is made
+        after the core.
+        """
         self.state.facts = facts
 
     def apply_access(self) -> None:
-        """Take note of a new access table."""
+        """Apply a new access table."""
         self.state.update_share_roles(self.state.tree.jobs())
 
     # -- decisions

@@ -37,17 +37,20 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.queue import WaitReason
 
 HOPELESS = ("unfit", "unavailable", "occupied", "declined")
-"""The reasons that waiting for a turn does not remove."""
+"""The reasons for a job's wait that do not go away when its turn comes."""
 MAX_GAPS = 8
-"""The ends of gaps that are tried for a shorter time limit."""
+"""The most gaps in the schedule that are tried when looking for a shorter time limit with which a job could
+start now.
+"""
 MIN_GAP_US = 60_000_000
+"""The shortest gap in the schedule for which a shorter time limit is suggested."""
 
 
 class Diagnosis(msgspec.Struct, frozen=True):
-    """What holds for all waiting jobs that need the same."""
+    """The reason why a job waits, shared by all waiting jobs with the same needs."""
 
     search: Search | None = None
-    """None if they were not examined, or no waiting helps them."""
+    """The search for the jobs' tasks; None if the jobs were not examined, or no waiting helps them."""
     reason: WaitReason = "priority"
     detail: str = ""
     backfill_limit_us: int = 0
@@ -70,7 +73,7 @@ def is_at_limit(search: Search) -> bool:
 
 
 class Diagnoser:
-    """Gives the reasons of one forecast."""
+    """A helper of one forecast that finds the reason why each job waits."""
 
     def __init__(self, snapshot: Snapshot, timeline: Timeline, hosts: Sequence[Host]) -> None:
         self._snapshot = snapshot
@@ -79,7 +82,7 @@ class Diagnoser:
         self._hosts = hosts
         self._by_hosts: dict[QueueEntry, list[Diagnosis]] = {}
         self._beside_services: dict[Host, FreeCapacity] = {}
-        """For the hosts without reservations, which are the same for every job."""
+        """The capacity that services leave on the hosts without reservations, which is the same for every job."""
 
     # -- without a look at any task
 
@@ -214,7 +217,7 @@ class Diagnoser:
 
 
 def _first_hopeful(diagnoses: Sequence[Diagnosis]) -> Diagnosis:
-    """Of several sizes of tasks, the first that can ever start counts, as for the planner."""
+    """Return the diagnosis of the first task size that can ever start, which is the size that the planner takes too."""
     hopeful = (diagnosis for diagnosis in diagnoses if diagnosis.search is not None)
     return next(hopeful, diagnoses[0] if diagnoses else Diagnosis())
 

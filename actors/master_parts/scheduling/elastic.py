@@ -1,4 +1,4 @@
-"""Elastic work: the tasks of a preemptible framework, apart from the minimum that it keeps.
+"""The rules for preempting elastic work: the tasks of a preemptible framework, apart from the minimum that it keeps.
 
 1. Elastic work yields to a role or user that would hold less with its waiting task than the work's own role or user
    holds now. The two are compared where their paths in the role tree part. Each such step lowers the larger of two
@@ -29,7 +29,7 @@ from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
 MAX_RIVALS = 32
-"""At each level of the tree, a turn is passed to at most this many roles or users."""
+"""The most roles or users to which elastic work passes its turn, at each level of the role tree."""
 
 
 def owners_of(job: QueueEntry) -> list[InnerNode]:
@@ -43,7 +43,7 @@ def owners_of(job: QueueEntry) -> list[InnerNode]:
 
 
 def next_size(job: QueueEntry) -> Vector:
-    """What a job with declared demand needs to start anything."""
+    """Return the resources that a job with declared demand needs to start anything."""
     pending = job.pending
     assert pending is not None
     if pending.is_gang:
@@ -91,7 +91,9 @@ def has_guarantee(job: QueueEntry) -> bool:
 
 
 def may_lend(state: SchedulingState) -> bool:
-    """Only declared demand can take a guarantee back, so none is lent while another framework may want its own."""
+    """Whether idle guarantees may be lent to elastic work. Only declared demand can take a guarantee back, so none is
+    lent while another framework may want its own.
+    """
     return not any(map(has_guarantee, state.undeclared))
 
 
@@ -116,7 +118,9 @@ def count_elastic_work(state: SchedulingState) -> None:
 
 
 def _deduct_unusable(state: SchedulingState, surpluses: dict[QueueEntry, Vector]) -> None:
-    """Neither a reservation nor a closed host would serve another role's guarantee."""
+    """Deduct from the surpluses what other roles could not use. Neither a reservation nor a closed host would serve
+    another role's guarantee.
+    """
     if not surpluses:
         return
 

@@ -22,10 +22,11 @@ from mesos_actor.actors.master_parts.scheduling.vectors import contains
 from mesos_actor.protocol.ids import id_number
 
 MAX_EXPLAINED = 10
-"""Of the demands for which a host has free capacity, those that are examined further."""
+"""The most demands that are examined further, of those for which a host has free capacity."""
 MAX_NAMED = 3
+"""The most jobs that an explanation names as holders of a host's resources."""
 MAX_SEARCHED = 200
-"""The hosts with free resources among which `find_passed_over` looks."""
+"""The most hosts with free resources that `find_passed_over` examines."""
 _REASON_OF = {
     Misfit.CONSTRAINT: "constraint",
     Misfit.EPHEMERAL: "constraint",
@@ -67,7 +68,7 @@ def _cause_of(result: Fit, request: ResourceRequest, host: Host, job: QueueEntry
 
 
 class Explainer:
-    """Explains one job at one moment."""
+    """A helper for `why` that finds, for one job at one moment, the reason why each host is not offered to it."""
 
     def __init__(self, state: SchedulingState, job: QueueEntry, now_us: int) -> None:
         self._state = state

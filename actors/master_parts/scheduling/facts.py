@@ -1,4 +1,6 @@
-"""What only the master knows of hosts and tasks. The master's answers are in sharing/host_facts.py."""
+"""The interface through which the scheduler core asks the master about hosts and tasks. sharing/host_facts.py
+implements it.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ from mesos_actor.protocol.resources.ranges import Ranges
 
 
 class Occupant(msgspec.Struct, eq=False):
-    """Something that holds capacity on a host."""
+    """A holder of capacity on a host: a task, an executor, an offer, kept capacity or a claim."""
 
     job: QueueEntry
     kind: Literal["task", "executor", "offer", "kept", "claim"]
@@ -29,7 +31,7 @@ class Occupant(msgspec.Struct, eq=False):
     since_us: int = 0
     """When it began to run."""
     time_limit_us: int = 0
-    """0: none."""
+    """The occupant's time limit; 0: none."""
     runs_until_stopped: bool = False
     is_ending: bool = False
     """Whether somebody has asked for it to be killed."""
@@ -39,24 +41,27 @@ class Occupant(msgspec.Struct, eq=False):
     is_victim: bool = False
     """Whether a preemption has asked for it to be killed."""
     number: int = 0
-    """A later task has a higher one."""
+    """The task's sequence number: a later task has a higher one."""
     subject: Hashable = None
     """The master's entry of the task or executor."""
 
 
 class Cost(enum.IntEnum):
-    """What the end of a victim costs its owner. A preemption takes a more expensive one only if the cheaper are not
-    enough."""
+    """The levels of harm that preempting a victim does to its owner. A preemption takes a more expensive victim only if
+    the cheaper ones are not enough.
+    """
 
     BATCH = enum.auto()
-    """Anything but the capacity of a service's instance."""
+    """The cost of any victim but the capacity of a service's instance."""
     SPARE_INSTANCE = enum.auto()
     NEEDED_INSTANCE = enum.auto()
-    """Without this instance, its service is below its minimum."""
+    """The cost of an instance without which its service is below its minimum."""
 
 
 class VictimCosts:
-    """The costs within one plan. Only the master knows minimums (sharing/victim_costs.py)."""
+    """The interface that rates the cost of each possible victim within one preemption plan. Only the master knows
+    minimums (sharing/victim_costs.py).
+    """
 
     def of(self, occupant: Occupant) -> Cost:
         """Return the cost of this victim, after those that the plan has taken."""
@@ -70,7 +75,9 @@ class VictimCosts:
 
 
 class HostFacts:
-    """The facts of a scheduler core that has no master, as in a unit test: no task runs, and no host goes away."""
+    """The interface through which the scheduler core asks the master about hosts and tasks. The defaults are for a core
+    without a master, as in a unit test: no task runs, and no host goes away.
+    """
 
     def may_kill_for_team(self, principal: str) -> bool:
         """Whether the principal may end the work of the other users of its roles."""
@@ -87,7 +94,7 @@ class HostFacts:
     # -- hosts
 
     def spec(self, agent_id: AgentId, total: Resources, attributes: Attributes) -> HostSpec:
-        """Return what the host is."""
+        """Return the host's specification."""
         return HostSpec.of(agent_id, AgentInfo(agent_id, Address(""), total, attributes))
 
     def windows(self, agent_id: AgentId) -> Sequence[Window]:
@@ -149,7 +156,7 @@ class HostFacts:
         return task
 
     def used(self, job: QueueEntry, agent_id: AgentId) -> Resources:
-        """Return what the job's tasks and executors hold on the host."""
+        """Return the resources that the job's tasks and executors hold on the host."""
         return Resources()
 
     def unlisted_ports_in_use(self, agent_id: AgentId) -> Ranges:
@@ -179,7 +186,9 @@ class HostFacts:
     # -- elastic work
 
     def minimum_held(self, job: QueueEntry) -> Resources | None:
-        """Return what the tasks hold that a preemptible job keeps; None while it has fewer."""
+        """Return the resources of the minimum tasks that a preemptible job keeps; None while the job has
+        fewer tasks.
+        """
         return Resources()
 
     def unyielding_tasks(self, job: QueueEntry) -> Collection[Hashable]:

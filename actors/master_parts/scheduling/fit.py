@@ -1,4 +1,5 @@
-"""How many tasks of a resource request fit on a host, or why none does. No other function of the leader decides that.
+"""The function `fit`, which computes how many tasks of a resource request fit on a host, or why none does. No other
+function of the leader decides that.
 
 Offers, planned and expected starts, preemption, `why`, problems, time limits and pools all call `fit`. They differ only
 in the capacity that they pass: what is free now, what will be free at some time, what would be free without some
@@ -31,7 +32,7 @@ H = TypeVar("H")
 
 
 class Misfit(enum.Enum):
-    """Why no task fits."""
+    """The reasons why no task of a resource request fits on a host."""
 
     CONSTRAINT = enum.auto()
     EPHEMERAL = enum.auto()
@@ -47,11 +48,13 @@ class Misfit(enum.Enum):
 
 
 class Fit(msgspec.Struct, frozen=True, gc=False):
-    """The answer of `fit`. It is true if at least one task fits."""
+    """The result of `fit`: the number of tasks that fit on a host, or the reason why none does. It is true if at least
+    one task fits.
+    """
 
     count: int
     reason: Misfit | None = None
-    """None if any task fits."""
+    """Why no task fits; None if any task fits."""
     constraint: Constraint | None = None
     """The constraint or relation that is not met."""
     port: int = 0
@@ -165,7 +168,7 @@ def _fit_ports(request: ResourceRequest, host: HostSpec, capacity: FreeCapacity)
 
 
 def closing_time_us(request: ResourceRequest, window: Window) -> int:
-    """Return from when on a task of the request would run into the window."""
+    """Return the start time from which a task of the resource request would run into the window."""
     if window.is_host_end:
         return window.start_us - request.time_limit_us
     return window.start_us - request.stay_us if request.stay_us else NEVER_US

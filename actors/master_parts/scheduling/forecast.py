@@ -1,4 +1,5 @@
-"""The position, the reason and the expected start of each waiting job. A forecast decides nothing.
+"""Forecasts of the job queue: each waiting job's position, its reason for waiting, and its expected start. A forecast
+decides nothing.
 
 A forecast is made in chunks, so that no question holds up the leader. It has these stages:
 
@@ -42,28 +43,38 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.queue import WaitReason
 
 WORK_PER_CHUNK = 2_500
-"""What one turn of the leader spends on a forecast, apart from finishing one host or one job. A unit is about 6 us."""
+"""The work that one turn of the leader spends on a forecast, apart from finishing one host or one job. A unit is about
+6 us.
+"""
 WORK_PER_JOB = 2
+"""The fixed units of work that a forecast counts for each step on a waiting job."""
 MAX_WORK = 40_000
+"""The work budget of one stage of a forecast."""
 MAX_WORK_PER_ESTIMATE = 15_000
+"""The work budget for estimating the start of one job."""
 MAX_ESTIMATES = 200
+"""The most waiting jobs whose start a forecast estimates."""
 HORIZON_US = MAX_DURATION_MS * 1_000
-"""No start is given beyond this. Absurd limits would add up to dates that clients cannot show."""
+"""The furthest time ahead for which a forecast gives a start. Absurd limits would add up to dates that clients cannot
+show.
+"""
 VALID_US_PER_WORK = 60
-"""A forecast is reused for about ten times as long as it took, so that of a short queue is always fresh."""
+"""How long a forecast stays valid, per unit of work that it took. A forecast is reused for about ten times as long as
+it took, so that of a short queue is always fresh.
+"""
 STALE_FACTOR = 3
-"""While the next forecast is being made, the last one is good enough for this many times its period of validity."""
+"""The multiple of its period of validity for which the last forecast is still used while the next is being made."""
 
 Steps = Iterator[None]
-"""Work that may pause at each item."""
+"""A generator of work that may pause at each item."""
 
 
 class QueueStatus(msgspec.Struct, gc=False):
-    """One waiting job."""
+    """The forecast for one waiting job: its position in the queue, its reason for waiting, and its expected start."""
 
     job: QueueEntry
     position: int
-    """From 1."""
+    """The job's position in the queue, from 1."""
     reason: WaitReason
     detail: str = ""
     """The reason in words, if they must name a port or a constraint."""
@@ -74,17 +85,17 @@ class QueueStatus(msgspec.Struct, gc=False):
 
 
 class Forecast(msgspec.Struct):
-    """What is expected for the waiting jobs."""
+    """A forecast of the job queue: the status and the expected start of each waiting job."""
 
     statuses: dict[FrameworkId, QueueStatus] = {}
-    """In the order of the queue."""
+    """The status of each waiting job, in the order of the queue."""
     by_number: list[tuple[int, FrameworkId]] = []
-    """The same jobs, sorted by their numbers."""
+    """The waiting jobs, sorted by their numbers."""
     bookings: list[Booking] = []
 
 
 class Forecaster:
-    """Makes one forecast, of the jobs that wait when the forecaster is created."""
+    """The step-by-step computation of one forecast, for the jobs that wait when the forecaster is created."""
 
     def __init__(self, state: SchedulingState, now_us: int) -> None:
         state.refresh()
@@ -179,7 +190,9 @@ class Forecaster:
         self._max_work += WORK_PER_JOB
 
     def _end_us(self, _host: Host, occupant: Occupant) -> int:
-        """Every task runs until its time limit. An offer that is cut to its tasks counts as those tasks."""
+        """Return when an occupant is expected to end. Every task runs until its time limit. An offer that is cut to its
+        tasks counts as those tasks.
+        """
         if occupant.kind != "offer":
             return end_by_limit_us(occupant, self._now_us)
 
@@ -189,7 +202,7 @@ class Forecaster:
         return end_of(self._now_us, pending.time_limit_us)
 
     def _kind_of(self, job: QueueEntry) -> tuple[str, str]:
-        """Equal for jobs that fit in the same places."""
+        """Return a key that is equal for jobs that fit in the same places."""
         pending = self._pending[job]
         if job.holds or pending.declined_until_us or not job.preferences.is_queued:
             return job.role, job.framework_id
@@ -273,7 +286,9 @@ class Forecaster:
     # -- planned starts
 
     def _plan(self, order: list[QueueEntry]) -> Steps:
-        """The plans of the last run of offers will not do: a run makes none while the cluster is simply full."""
+        """Find the planned starts. The plans of the last run of offers will not do: a run makes none while the cluster
+        is simply full.
+        """
         self._begin_stage()
         planner = Planner([host for host in self._hosts if self._snapshot.view(host).is_active], self._state.overdue)
         tried = set()
@@ -350,7 +365,9 @@ class Forecaster:
             self._unbooked[job] = rest
 
     def _continue_arrays(self, successor: QueueEntry) -> Steps:
-        """An array starts all its tasks before its user's next job, and one between two jobs of another user."""
+        """Book further tasks of the arrays that have begun. An array starts all its tasks before its user's next job,
+        and one between two jobs of another user.
+        """
         for job, rest in list(self._unbooked.items()):
             if job.preferences.is_queued and job.parent is successor.parent:
                 yield from self._book_further_tasks(job, len(rest))
@@ -361,7 +378,9 @@ class Forecaster:
             self._served.clear()
 
     def _finish_arrays(self) -> Steps:
-        """No job's start depends on these tasks, but the picture of the hosts would have false gaps without them."""
+        """Book the arrays' remaining tasks. No job's start depends on these tasks, but the picture of the hosts would
+        have false gaps without them.
+        """
         while self._unbooked and len(self._bookings) < MAX_ESTIMATES:
             for job in list(self._unbooked):
                 yield from self._book_further_tasks(job, 1)
@@ -393,7 +412,7 @@ class Forecaster:
 
 
 class Forecasts:
-    """Keeps the last finished forecast, and makes the next when somebody asks.
+    """A cache of the last finished forecast of the job queue, which makes the next forecast on demand.
 
     A question does one chunk of the work, which is all of it in a small cluster. While `is_busy`, the master calls
     `advance` for the further chunks. `flush` tells the scheduler core of the tasks that have ended in this turn.

@@ -1,4 +1,5 @@
-"""What a task takes of a host, and what a host has free. Both count scalars, ports and task slots.
+"""The types `Load` and `FreeCapacity`: the resources that a task takes of a host, and those that a host has free. Both
+count scalars, ports and task slots.
 
 Slots express `exclusive`. A host has ALL_SLOTS. An ordinary task takes one, an exclusive task takes all, and an
 instance of a service with `every_host` takes none. So an exclusive task shares its host with such instances, and with
@@ -17,10 +18,11 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.ranges import Ranges
 
 ALL_SLOTS = 1 << 30
+"""The number of task slots of every host. An exclusive task takes them all."""
 
 
 class Load(msgspec.Struct, frozen=True, gc=False):
-    """What tasks, an offer or a planned start take of one host."""
+    """The scalars, ports and slots that tasks, an offer or a planned start take of one host."""
 
     vector: Vector
     ports: Ranges = ()
@@ -57,7 +59,9 @@ class Load(msgspec.Struct, frozen=True, gc=False):
 
 
 class FreeCapacity(msgspec.Struct, frozen=True, gc=False):
-    """What is free on one host. An amount is negative if more has been promised than the host has."""
+    """The free scalars, ports and slots of one host. An amount is negative if more has been promised than the
+    host has.
+    """
 
     free: Vector
     taken_ports: Ranges = ()

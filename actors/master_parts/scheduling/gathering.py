@@ -1,4 +1,5 @@
-"""Gathers capacity for the **guests**: the frameworks that declare no demand.
+"""Prevents the starvation of **guests**, the frameworks that declare no demand, by gathering freed capacity on a host
+until their tasks fit.
 
 On a full cluster, resources come free in pieces. A guest with larger tasks declines each piece, and somebody with small
 tasks takes it. So when a task has ended, and a richer job is about to take the capacity, the host is kept for the guest
@@ -38,28 +39,36 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.resources.bundle import Resources
 
 ANSWER_US = 15_000_000
-"""The time in which an offer goes round the frameworks that decline it."""
+"""The time allowed for an offer to go round the frameworks that decline it."""
 MAX_CLUSTER_US = 20 * 60 * 1_000_000
-"""A gathering for the whole cluster expires after this time, and one for a tenth of it after ten times as long."""
+"""The time after which a gathering as large as the whole cluster expires. One for a tenth of the cluster lasts ten
+times as long.
+"""
 CHANCES_PER_HOST = 2
-"""Each end of a task is a chance to begin. After this many for each host, most hosts have given one."""
+"""The number of task ends per host after which most hosts have had one. Each end is a chance to begin a gathering."""
 CHANCES_PER_EXECUTOR = 8
-"""A further executor takes capacity from tasks, so a guest first gets this many chances to fill the hosts that it
-has."""
+"""The number of chances that a guest gets to fill its present hosts, before capacity gathers for a further executor,
+which takes capacity from tasks.
+"""
 MAX_TRIED_SIZES = 8
+"""The most task sizes that are tried in vain for one guest."""
 MAX_EXAMINED = 16
-"""The guests that are considered for one offer. The next offer goes on with the others."""
+"""The most guests that are considered for one offer. The next offer goes on with the others."""
 
 
 class _Prospect(NamedTuple):
-    """What a guest would have of a host if the richer jobs' tasks there ended, and by when those should have ended."""
+    """The capacity that a guest would have on a host if the richer jobs' tasks there ended, and by when those should
+    have ended.
+    """
 
     capacity: Vector
     by_us: int
 
 
 class Gatherer:
-    """The rules by which gatherings begin, cut offers and end. All that they remember is in `state.gatherings`."""
+    """The logic that gathers freed capacity on hosts for frameworks without declared demand: it begins and ends
+    gatherings, and cuts others' offers. All its state is in `state.gatherings`.
+    """
 
     def __init__(self, state: SchedulingState) -> None:
         self._state = state
@@ -142,7 +151,7 @@ class Gatherer:
     # -- offers to others
 
     def cut(self, job: QueueEntry, host: Host, bundle: Bundle) -> Bundle:
-        """Like `spare`, for an offer that is about to be made. That is when a gathering begins."""
+        """Return the part of an offer that no guest needs, like `spare`, and begin a gathering if one is due."""
         if host in self._book.freed_us and host not in self._book.on:
             self._begin_for_somebody(host, job)
 
@@ -178,7 +187,7 @@ class Gatherer:
         return spare
 
     def _available(self, guest: QueueEntry, host: Host, quota_rival: QueueEntry | None) -> Vector:
-        """What has gathered so far."""
+        """Return the capacity that has gathered for the guest so far."""
         _, free = host.offerable(guest)
         return free if quota_rival is None else tuple(map(min, free, self._state.free_capacity(guest)))
 
@@ -219,7 +228,9 @@ class Gatherer:
                 return
 
     def _is_present(self, guest: Guest) -> bool:
-        """Whether it gets offers. One that declines without a filter is out of the order for a second at a time."""
+        """Whether the guest gets offers. One that declines without a filter is out of the order for a second
+        at a time.
+        """
         return guest.job.sort_key is not None or self._state.now_us - guest.answered_us < ANSWER_US
 
     def _begin(self, guest: Guest, host: Host, taker: QueueEntry) -> bool:
@@ -278,7 +289,9 @@ class Gatherer:
         return min(one_round, CHANCES_PER_EXECUTOR) if needs_executor else 0
 
     def _may_guess(self, guest: Guest, host: Host, size: Vector) -> bool:
-        """A newcomer need not wait for the end of a pause: not for its first few hosts, nor for a new kind of host."""
+        """Whether a gathering may begin as a guess now. A newcomer need not wait for the end of a pause: not for its
+        first few hosts, nor for a new kind of host.
+        """
         if any(gathering.is_guess for gathering in self._book.on.values()):
             return False
         if self._state.now_us >= self._book.guess_again_us(guest):
@@ -365,7 +378,7 @@ class Gatherer:
 
 
 def _contender_of(job: QueueEntry) -> Node:
-    """A user's batches have one share together."""
+    """Return the node of the role tree whose share counts for the job. A user's batches have one share together."""
     return job.user.queue if job.preferences.is_queued else job
 
 

@@ -1,4 +1,6 @@
-"""The frameworks that declare no demand, and the hosts that are kept for them. gathering.py has the rules."""
+"""The scheduler core's records of guests, the frameworks that declare no demand, and of the hosts that are kept for
+them.
+"""
 
 from __future__ import annotations
 
@@ -13,16 +15,23 @@ from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 from mesos_actor.protocol.resources.bundle import Resources
 
 PAUSE_FACTOR = 20
-"""After a guess in vain, guesses pause for so long that they keep less than one part in this many of the cluster."""
+"""The factor for the pause after a failed guess, by which guesses keep less than one part in this many of the
+cluster.
+"""
 FIRST_CREDIT = 3
+"""A guest's initial credit. A gathering that is used adds one, and one in vain costs a quarter of the credit. Without
+credit, a guest is not trusted.
+"""
 MAX_CREDIT = 128
+"""The most credit that a guest can earn by using gathered capacity."""
 CREDIT_PER_HOST = 4
-"""A gathering that is used adds one to the guest's credit, and one in vain costs a quarter of the credit. Without
-credit, a guest is not trusted. With more, capacity gathers on several hosts at once."""
+"""The credit that a guest needs for each further host on which capacity gathers for it at the same time."""
 
 
 class Guest(msgspec.Struct, eq=False):
-    """What the leader has learnt about a framework in one role from its answers."""
+    """The leader's record of a framework that declares no demand, in one role: the task sizes and hosts learnt from its
+    answers to offers.
+    """
 
     job: QueueEntry
     tried_sizes: list[Vector] = []
@@ -37,7 +46,7 @@ class Guest(msgspec.Struct, eq=False):
     has_executors: bool = False
     credit: int = FIRST_CREDIT
     hosts: dict[Host, None] = {}
-    """Where capacity gathers for it now."""
+    """The hosts on which capacity gathers for the guest now."""
     unused_hosts: set[Host] = set()
     """The hosts that it has excluded, or where capacity has gathered in vain."""
     passed_chances: int = 0
@@ -54,7 +63,7 @@ class Guest(msgspec.Struct, eq=False):
 
 
 class Gathering(msgspec.Struct, eq=False):
-    """The capacity that is collected on one host."""
+    """The freed capacity that is being collected on one host for a framework that declares no demand."""
 
     guest: Guest
     size: Vector
@@ -67,13 +76,17 @@ class Gathering(msgspec.Struct, eq=False):
     since_us: int
     until_us: int
     rivals: set[Node]
-    """Those who have been richer than the guest. They become poorer by being kept out, which must not let them in."""
+    """The rivals that have had a larger share than the guest. They become poorer by being kept out, which must not let
+    them in.
+    """
     gain: Vector
     """What the guest has launched here since the beginning, less its own tasks that have ended."""
 
 
 class GatheringBook:
-    """All guests and gatherings. `mark_changed` is told of each host that is no longer kept."""
+    """The table of the frameworks that declare no demand, and of the capacity that gathers for them. `mark_changed` is
+    called for each host that is no longer kept.
+    """
 
     def __init__(self, tree: RoleTree, mark_changed: Callable[[Host], None]) -> None:
         self._tree = tree
@@ -98,7 +111,9 @@ class GatheringBook:
             self._pause_after(gathering, now_us)
 
     def _pause_after(self, guess: Gathering, now_us: int) -> None:
-        """A guess that was large only for a small team's quota must not hold up the other teams for long."""
+        """Pause guesses after one that has failed. A guess that was large only for a small team's quota must not hold
+        up the other teams for long.
+        """
         whole_us = PAUSE_FACTOR * (now_us - guess.since_us)
         self._paused_until_us = max(
             self._paused_until_us, now_us + whole_us * self._tree.share_of(guess.size) // MILLIONTHS
@@ -117,7 +132,7 @@ class GatheringBook:
             self.end(host, now_us)
 
     def forget_host(self, host: Host, now_us: int) -> None:
-        """Call this before the host is removed."""
+        """Forget the host's gathering. Call this before the host is removed."""
         if host in self.on:
             self.end(host, now_us)
         for guest in self.guests.values():

@@ -26,13 +26,16 @@ from mesos_actor.protocol.resources.details import REVOCABLE
 
 Bundle: TypeAlias = tuple[Resources, Vector]
 NOTHING = Resources()
+"""The empty set of resources."""
 MAX_CLOSED_PORTS = 250
-"""The given ports of one host that a top-level role can keep from the other roles. No quota counts them."""
+"""The most given ports of one host that a top-level role can keep from the other roles. No quota counts them."""
 
 
 class Host:
-    """The resources of one agent. `free` and `taken` add up to `total`. If they cannot, because the agent shrank or its
-    reports overlap, `is_short` is set and `free` is the part of `total` that is not in `taken`."""
+    """The scheduler core's account of one agent's resources: total, allocated and free. `free` and `taken` add up to
+    `total`. If they cannot, because the agent shrank or its reports overlap, `is_short` is set and `free` is the part
+    of `total` that is not in `taken`.
+    """
 
     __slots__ = (
         "_given_by_role",
@@ -302,7 +305,9 @@ def _is_plain(total: Resources) -> bool:
 
 
 class Claim(msgspec.Struct, eq=False):
-    """Keeps resources of one host for a job that has preempted there, from when they become free until its launch."""
+    """A hold on one host's resources for a job that has preempted tasks there, from when they become free until the
+    job's launch.
+    """
 
     job: QueueEntry
     load: Load

@@ -27,11 +27,13 @@ from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.resources.ranges import Ranges
 
 MAX_UNUSED_US = 600 * 1_000_000
-"""Kept capacity is given up if its instance is due for this long, and does not start although the host takes tasks."""
+"""The time after which kept capacity is given up, if its instance is due but does not start although the host takes
+tasks.
+"""
 
 
 class Keeping(msgspec.Struct, eq=False):
-    """The capacity that is kept for one job on one host."""
+    """The capacity that is kept on one host for one service's instances while they are down."""
 
     waiting: Resources = NOTHING
     """The capacity of the instances that are in their back-off."""
@@ -53,7 +55,9 @@ class Keeping(msgspec.Struct, eq=False):
 
 
 class KeptCapacity:
-    """All kept capacity. `on_change` is told of each host whose free resources have changed."""
+    """The table of all capacity that is kept for services' instances while they are down. `on_change` is called for
+    each host whose free resources have changed.
+    """
 
     def __init__(
         self,

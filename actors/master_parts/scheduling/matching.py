@@ -1,4 +1,5 @@
-"""Which hosts meet which constraints. A host is checked once against a constraint, and again only when it changes.
+"""A cache of which hosts meet which placement constraints. A host is checked once against a constraint, and again only
+when it changes.
 
 Each host has a number, and gets a new one when its attributes change. So a constraint needs only the count of the hosts
 that it has seen, and a bit for each of them. A host's arrival costs nothing until somebody asks.
@@ -24,13 +25,15 @@ from mesos_actor.actors.constraints import Constraint, Operator, Site
 from mesos_actor.protocol.ids import AgentId
 
 WORK_PER_CHECK = 10_000
-"""Bounds one call of `check`. A unit is the look at one host, and takes at most about 2 us."""
+"""The work budget of one call of `check`. A unit is the check of one host, and takes at most about 2 us."""
 WORK_PER_PATTERN = 4
 """The further cost of a regular expression, for each different value of its attribute."""
 LOOKUPS_PER_WORK = 16
-"""So many known results are read in the time that a search takes for one host."""
+"""The number of cached results that can be read in the time that a search takes for one host."""
 MAX_UNUSED = 1_000
-"""Constraints that no job has, and numbers of former hosts, are dropped when they outnumber the others by this many."""
+"""The margin by which unused constraints, or numbers of former hosts, may outnumber the others before they
+are dropped.
+"""
 
 
 class _HasAgentId(Protocol):
@@ -43,13 +46,15 @@ H = TypeVar("H", bound=_HasAgentId)
 
 class _Verdicts(msgspec.Struct, gc=False):
     checked: int = 0
-    """The hosts with lower numbers have been checked."""
+    """The number below which all hosts have been checked against the constraint."""
     unmet: int = 0
-    """Has a bit for each of those that does not meet the constraint."""
+    """A bit mask of the checked hosts that do not meet the constraint."""
 
 
 class MatchingHosts:
-    """`list_used` returns the constraints of all waiting jobs. Nobody's questions push those out of the table."""
+    """A bounded cache of which hosts meet which placement constraints. `list_used` returns the constraints of all
+    waiting jobs, which are never evicted.
+    """
 
     def __init__(self, list_used: Callable[[], Iterable[Constraint]]) -> None:
         self._lists_of_used = [list_used]
@@ -61,7 +66,9 @@ class MatchingHosts:
         self._missed_drops = 0
         """How often the table has dropped constraints since the favoured question was last asked."""
         self._max_missed_drops = 1
-        """Beyond this, its asker counts as gone. It doubles each time, since many askers make every turn long."""
+        """The most missed drops before the asker of the favoured question counts as gone. It doubles each time, since
+        many askers make every turn long.
+        """
         self.work = 0
         """The work of all checks so far."""
 

@@ -1,4 +1,6 @@
-"""The waiting jobs in the order of offers/run.py: as it is now, and as it will be while they start one by one."""
+"""Lists the waiting jobs in allocation order (offers/run.py): as the order is now, and as it will be while they start
+one by one.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ Sizes = Mapping[QueueEntry, Vector]
 
 
 class FrozenQueue:
-    """A copy of the tree's order, so that its iterators may be used over several turns of the leader."""
+    """A snapshot of the order of the waiting jobs, whose iterators may be used over several turns of the leader."""
 
     def __init__(self, state: SchedulingState) -> None:
         self._state = state

@@ -1,4 +1,5 @@
-"""Plans the starts of the first jobs that do not fit. Planning changes no allocation, and no plan is stored.
+"""The planner for EASY backfill, which plans the starts of the first waiting jobs that do not fit now. Planning changes
+no allocation, and no plan is stored.
 
 The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system", 1995):
 
@@ -36,14 +37,21 @@ from mesos_actor.actors.master_parts.scheduling.vectors import FIRST_SPECIAL_IND
 from mesos_actor.protocol.validation.time_limits import FREE_GRACE_MS
 
 MAX_SHAPES_TRIED = 4
-"""Of a job with tasks of several sizes, the first that can ever fit is planned, if it is among this many."""
+"""The most task sizes of one job that are tried. The first that can ever fit is planned."""
 LIKELY_US = SOMEDAY_US
+"""The base time on the timeline for the end of a task without a limit that a plan waits for first. The task's start
+time is added (rule 3).
+"""
 DOUBTFUL_US = 2 * SOMEDAY_US
-"""On the timeline, a task without a limit ends at one of these plus the time of its start: rules 3 and 4."""
+"""The base time on the timeline for the end of a task without a limit that a plan waits for last. The task's start time
+is added (rule 4).
+"""
 PASSING_US = SIMULTANEOUS_US + 1_000_000
-"""Added to the start of a task that has passed the planned job. The timeline would otherwise take that task
-for one with the awaited tasks that started at the same moment."""
+"""The offset that is added to the start of a task that has passed the planned job. The timeline would otherwise take
+that task for one with the awaited tasks that started at the same moment.
+"""
 JUST_STARTED_US = 2 * PASSING_US
+"""The age below which a task counts as just started."""
 
 
 def alternatives(pending: PendingDemand) -> list[list[Need]]:
@@ -72,7 +80,9 @@ def _special_kinds(job: QueueEntry) -> frozenset[int]:
 
 
 class Planner:
-    """Plans for the jobs that do not fit now. Give them to `plan` and `add` in the order of the queue."""
+    """The backfill planner, which finds future starts for the jobs that do not fit now. Give the jobs to `plan` and
+    `add` in the order of the queue.
+    """
 
     def __init__(self, hosts: Sequence[Host], overdue: dict[QueueEntry, None]) -> None:
         self._active = [host for host in hosts if host.active]
@@ -123,7 +133,9 @@ class Planner:
             yield snapshot.make_search(job, pending, needs, hosts)
 
     def _plan_beside_earlier(self, snapshot: Snapshot, search: Search) -> PlannedStart | None:
-        """A job that would end before an earlier plan if it started now may still meet that plan from its own start."""
+        """Plan a start that keeps out of the way of the earlier plans. A job that would end before an earlier plan if
+        it started now may still meet that plan from its own start.
+        """
         job = search.job
         avoided = [plan for plan in self.plans if not plan.is_certain or plan.is_outlasted_by(job, snapshot.now_us)]
         plan = _StartFinder(snapshot, search, avoided).find(self._active)
@@ -228,8 +240,9 @@ class _StartFinder:
         return (LIKELY_US if self._job in self._state.replacing else DOUBTFUL_US) + since_us
 
     def _handicap_us(self, holder: QueueEntry) -> int:
-        """A plan that waited for a task which it has let into its spare capacity would count that capacity as spare
-        again."""
+        """Return the offset that makes the holder's tasks count as younger. A plan that waited for a task which it has
+        let into its spare capacity would count that capacity as spare again.
+        """
         return PASSING_US if self._is_behind(holder) else 0
 
     def _is_behind(self, holder: QueueEntry) -> bool:
@@ -275,8 +288,10 @@ class _StartFinder:
         return capacity
 
     def _end_of_offer_us(self, host: Host, holder: QueueEntry) -> int:
-        """An offer that is cut to its tasks counts as those tasks. Any other may come back at once. The plan does not
-        move to other hosts for that hope, because it would give up the capacity that it has kept."""
+        """Return when the capacity of an offer is expected back. An offer that is cut to its tasks counts as those
+        tasks. Any other may come back at once. The plan does not move to other hosts for that hope, because it would
+        give up the capacity that it has kept.
+        """
         pending = holder.pending
         if pending is None or not pending.is_exact:
             previous = self._state.plans.get(self._job)
@@ -289,8 +304,10 @@ class _StartFinder:
         return base_us + self._now_us + self._handicap_us(holder)
 
     def _end_of_claim_us(self, holder: QueueEntry) -> int:
-        """A batch's claim ends with the tasks that it is for. Without that end, a job that needs the host would have no
-        plan during the preemption, and later jobs would get the rest of the victims' capacity."""
+        """Return when the capacity of a claim is expected back. A batch's claim ends with the tasks that it is for.
+        Without that end, a job that needs the host would have no plan during the preemption, and later jobs would get
+        the rest of the victims' capacity.
+        """
         if not holder.preferences.is_queued:
             return NEVER_US
         if holder.pending is not None and holder.pending.time_limit_us:
@@ -298,15 +315,17 @@ class _StartFinder:
         return DOUBTFUL_US + self._now_us + self._handicap_us(holder)
 
     def _expected_us(self, time_us: int) -> int:
-        """A task without a limit is expected to run for as long again as it has run. (Harchol-Balter and Downey,
-        "Exploiting process lifetime distributions for dynamic load balancing", 1997)"""
+        """Convert a time on the timeline to an expected real time. A task without a limit is expected to run for as
+        long again as it has run. (Harchol-Balter and Downey, "Exploiting process lifetime distributions for dynamic
+        load balancing", 1997)
+        """
         if time_us < SOMEDAY_US:
             return time_us
         since_us = time_us % SOMEDAY_US
         return self._now_us + abs(self._now_us - since_us)  # with PASSING_US, the start may lie ahead
 
     def _is_sure(self, release: Release) -> bool:
-        """An offer that may come back at once may as well be used."""
+        """Whether the time of a release is certain. An offer that may come back at once may as well be used."""
         return not (release.occupant.kind == "offer" and release.time_us == self._now_us)
 
     # -- hosts

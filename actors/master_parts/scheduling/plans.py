@@ -1,4 +1,6 @@
-"""A planned start: when and where a waiting job will fit. planning.py finds it, and offers/backfill.py keeps it."""
+"""The record of a planned start, which says when and where a waiting job will fit. planning.py finds it, and
+offers/backfill.py protects it.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +16,7 @@ from mesos_actor.actors.master_parts.scheduling.quota_rules import counts_toward
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
 MIN_DOUBTFUL_US = 5 * 60 * 1_000_000
+"""The lower bound of `max_age_us`, the age from which a plan no longer waits for a task without a time limit."""
 
 
 def max_age_us(facts: HostFacts, job: QueueEntry) -> int:
@@ -24,7 +27,7 @@ def max_age_us(facts: HostFacts, job: QueueEntry) -> int:
 
 
 def is_running_service(job: QueueEntry) -> bool:
-    """Whether it is a service that runs below its minimum. No kept capacity may leave it so for hours."""
+    """Whether the job is a service that runs below its minimum. No kept capacity may leave it so for hours."""
     return job.preferences.is_service and job.has_run and not job.is_elastic
 
 
@@ -37,18 +40,20 @@ def is_owed_before(job: QueueEntry, other: QueueEntry) -> bool:
 
 
 class PlannedStart(msgspec.Struct, eq=False):
-    """When and where a waiting job will fit, and what others may take without delaying it."""
+    """A backfill reservation: when and where a waiting job will fit, and what others may take without delaying it."""
 
     job: QueueEntry
     start_us: int
     is_certain: bool
     """False if it waits for a task without a time limit. `start_us` is then a guess, which is not shown to users."""
     hosts: dict[Host, Load] = {}
-    """What it will take of each. Empty if it waits longer for capacity in a quota than for hosts."""
+    """The load that the job will put on each host. Empty if it waits longer for capacity in a quota than for hosts."""
     spare: dict[Host, FreeCapacity] = {}
-    """For each of `hosts`, what will be left beside it."""
+    """For each of `hosts`, the capacity that will be left beside the planned job."""
     spare_quota: dict[Meter, int] = {}
-    """The same for the limits of its role, of the roles above, and of the cluster."""
+    """The capacity that will be left beside the job in the limits of its role, of the roles above, and of the
+    cluster.
+    """
     suitable: set[Host] = set()
     """All hosts that could hold one of its tasks. No later job is planned on them."""
 

@@ -15,7 +15,9 @@ from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.resources.text import amount_text
 
 ESSENTIAL = (0, 1)
-"""The places of cpus and mem. An offer that a quota leaves without one of them is not made: no task could use it."""
+"""The indexes of cpus and mem in a resource vector. An offer that a quota leaves without one of them is not made: no
+task could use it.
+"""
 
 
 def idle_charges(book: QuotaBook, host: Host, kinds: Kinds) -> Charges:
@@ -77,7 +79,7 @@ def is_useless(bundle: Bundle, withheld: Iterable[int]) -> bool:
 
 
 def quota_text(book: QuotaBook, account: QuotaAccount, pending: Vector, *, names_others: bool = True) -> str:
-    """Which limit or headroom leaves the account less than `pending`, in words."""
+    """Describe the limit or headroom that leaves the account less than `pending`."""
     names = {resource_index: name for name, resource_index in book.indexes.items()}
     for allowance in account.allowances:
         for own in allowance.meters:
@@ -135,7 +137,9 @@ def counts_towards_guarantee(account: QuotaAccount, job: QueueEntry) -> bool:
 
 
 class OwedRoles:
-    """The roles that go first in one run, by weighted share: those below their guarantee with a competing job."""
+    """The roles that go first in one allocation run, by weighted share: those that are below their guarantee and have a
+    competing job.
+    """
 
     def __init__(self, book: QuotaBook, tree: RoleTree) -> None:
         self._tree = tree

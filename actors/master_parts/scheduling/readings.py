@@ -1,4 +1,4 @@
-"""Remembers what runs on each host, so that no plan has to visit every task of a large cluster.
+"""A cache of what runs on each host, so that no plan has to visit every task of a large cluster.
 
 A reading of a host stands until a task there starts, changes or ends. Two bounds keep planning short:
 
@@ -22,29 +22,30 @@ from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 from mesos_actor.protocol.resources.bundle import total
 
 READ_PER_PLAN = 3_000
+"""The most tasks that one plan reads anew from the master's tables."""
 MAX_OUTDATED_US = 10_000_000
-"""A plan waits for the hosts that have changed since a reading older than this."""
+"""The age above which the reading of a host that has changed since is too old, so that a plan waits for a new one."""
 MAX_EXACT_TASKS = 3_000
-"""The ends that are kept exactly, on all hosts together."""
+"""The most tasks whose ends are kept exactly, on all hosts together."""
 
 
 class Reading(msgspec.Struct):
-    """The tasks and executors of one host."""
+    """A cached list of the tasks and executors on one host."""
 
     occupants: list[Occupant]
     held: Vector
-    """What they hold together."""
+    """The resources that the host's tasks and executors hold together."""
     revision: int
     read_us: int
 
 
 class HostReadings:
-    """The latest reading of each host."""
+    """A cache for planning that holds the latest list of each host's tasks and executors."""
 
     def __init__(self) -> None:
         self._readings: dict[Host, Reading] = {}
         self.work = 0
-        """The tasks that have been read."""
+        """The number of tasks that have been read."""
 
     def __getitem__(self, host: Host) -> Reading:
         return self._readings[host]

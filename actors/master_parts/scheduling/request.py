@@ -1,4 +1,4 @@
-"""The two sides of the question whether a task fits: all that the task needs, and what the host is."""
+"""The inputs of the check whether a task fits on a host: the task's resource request, and the host's specification."""
 
 from __future__ import annotations
 
@@ -19,12 +19,15 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.ranges import Ranges
 
 NEVER_US = 1 << 100
+"""A time that stands for never: later than any real time."""
 NOWHERE = 1 << 200
-"""More than any host has."""
+"""An amount of a resource that is more than any host has."""
 
 
 class HostSpec(msgspec.Struct, frozen=True, gc=False):
-    """What a host is, whatever runs on it. The host need not exist yet."""
+    """The specification of a host, independent of what runs on it: its attributes, ports and address. The host need not
+    exist yet.
+    """
 
     site: Site
     ports: Ranges = ()
@@ -50,7 +53,9 @@ class Window(msgspec.Struct, frozen=True, gc=False):
 
 
 class ResourceRequest(msgspec.Struct, eq=False):
-    """All that one task needs. `ResourceRequest.of` makes it from a framework's `Demand`."""
+    """A description of all that one task needs: scalars, ports, constraints and time. `ResourceRequest.of` makes it
+    from a framework's `Demand`.
+    """
 
     demand: Demand
     kinds: Kinds
@@ -64,7 +69,7 @@ class ResourceRequest(msgspec.Struct, eq=False):
     """The constraints among the tasks, such as `rack:UNIQUE`."""
     slots: int
     time_limit_us: int
-    """0: none."""
+    """The task's time limit; 0: none."""
     stay_us: int
     """How long before a maintenance the task may no longer start. 0: a maintenance does not keep the task away."""
     may_use_unlisted_ports: bool
@@ -157,14 +162,16 @@ def slots_of(*, is_exclusive: bool, is_on_every_host: bool) -> int:
 
 
 class Need(msgspec.Struct, eq=False):
-    """A number of equal tasks that wait."""
+    """A resource request with the number of identical waiting tasks that have it."""
 
     request: ResourceRequest
     count: int
 
 
 class Peers:
-    """Counts the tasks among which a resource request's relations hold, for each value of the relations' attributes."""
+    """A count of a job's tasks for each value of a host attribute, by which relations such as `rack:UNIQUE` are
+    checked.
+    """
 
     def __init__(self, request: ResourceRequest) -> None:
         self.counts = {relation.name: Counter[str]() for relation in request.relations}

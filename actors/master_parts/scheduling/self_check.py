@@ -1,4 +1,6 @@
-"""Checks that the redundant parts of the state agree with each other. Slow; for tests and the simulator."""
+"""Checks that the redundant parts of the scheduler core's state agree with each other. Slow; for tests and the
+simulator.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The cluster as a plan sees it. Whatever a plan tries out on a snapshot, nothing real changes."""
+"""A snapshot of the cluster, on which a plan can try placements without changing the real state."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesos_actor.protocol.resources import ranges
 
 
 class HostView(msgspec.Struct, gc=False):
-    """One host, as it was when the snapshot first looked at it."""
+    """One host in a planning snapshot, as it was when the snapshot first read it."""
 
     occupants: list[Occupant]
     """All that holds capacity there, including offers and kept capacity."""
@@ -33,17 +33,21 @@ class HostView(msgspec.Struct, gc=False):
 
 
 class Search(msgspec.Struct, eq=False):
-    """Tasks of one job that must start together: a gang, or a single task."""
+    """The input of a search for a start time: tasks of one job that must start together (a gang, or a single task), and
+    the hosts that could hold them.
+    """
 
     job: QueueEntry
     needs: list[Need]
-    """Their requests have no conditions, because `hosts` meet those."""
+    """The tasks to place. Their resource requests have no conditions, because `hosts` meet those."""
     hosts: dict[Need, list[Host]]
     """For each need, the hosts that could hold one of its tasks if they were empty."""
     duration_us: int
     """How long the tasks need their capacity; 0: for ever."""
     not_before_us: int = 0
-    """Bookings only take capacity away, so a search for a further such task continues where the last has ended."""
+    """The earliest start to try. Bookings only take capacity away, so a search for a further such task continues where
+    the last has ended.
+    """
 
     def size(self) -> Vector:
         """Return the scalars of all its tasks."""
@@ -72,7 +76,9 @@ class Search(msgspec.Struct, eq=False):
 
 
 class Snapshot:
-    """Copies each host when a plan first looks at it. For quotas, each plan takes its own copies: `trial_quotas`."""
+    """A snapshot of the cluster for planning, which copies each host when a plan first reads it. For quotas, each plan
+    takes its own copies: `trial_quotas`.
+    """
 
     def __init__(self, state: SchedulingState, now_us: int) -> None:
         self.state = state

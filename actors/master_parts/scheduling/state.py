@@ -40,15 +40,18 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
 
 MIN_ALLOCATABLE_MILLICPUS = 10
+"""The least cpus that are enough for an offer, in thousandths (Mesos: --min_allocatable_resources, cpus:0.01)."""
 MIN_ALLOCATABLE_MEM_MILLI = 32_000
-"""An offer holds at least 0.01 cpus or 32 MB (Mesos: --min_allocatable_resources, cpus:0.01|mem:32)."""
+"""The least memory that is enough for an offer, in thousandths of a MB (Mesos: the same flag, mem:32)."""
 AGING_US = 10_000_000
 """The interval at which the effects of time alone are applied: decay, and jobs becoming overdue."""
 K = TypeVar("K")
 
 
 class Withheld(enum.StrEnum):
-    """Why a job may be offered nothing of a host, whether or not a task would fit. The values are `why`'s reasons."""
+    """The reasons why a job may be offered nothing of a host, whether or not a task would fit. The values are `why`'s
+    reasons.
+    """
 
     OUTAGE = "outage"
     EVERY_HOST = "every-host"
@@ -61,7 +64,8 @@ class Withheld(enum.StrEnum):
 
 
 class OutstandingOfferLimit:
-    """The share of the cluster, in thousandths of each scalar kind, that one framework's unanswered offers may hold.
+    """A limit on the share of the cluster that one framework's unanswered offers may hold, in thousandths of each
+    scalar kind.
 
     Resources returned on an agent are deducted from unanswered offers first. So if a task ends while an offer on the
     same agent is outstanding, the framework may temporarily be offered more, but never less.
@@ -104,7 +108,9 @@ class OutstandingOfferLimit:
 
 
 class SchedulingState:
-    """Code outside this package may read these tables. It changes them only through `SchedulerCore`."""
+    """The scheduler core's tables of hosts, jobs and allocations. Code outside this package may read them, and changes
+    them only through `SchedulerCore`.
+    """
 
     def __init__(self, max_outstanding_share_permille: int) -> None:
         self.kinds = Kinds()
@@ -129,14 +135,14 @@ class SchedulingState:
         self.priorities = Counter[int]()
         """How many of `waiting` have each signature, and each priority."""
         self.undeclared: dict[QueueEntry, None] = {}
-        """The other competing jobs."""
+        """The competing jobs without declared demand."""
         self.totals: Vector = self.kinds.zero
         """Total resources of all agents, active or not."""
         self.growth = 0
         """Counts the times that the offerable resources of any agent grew."""
         self.quotas: dict[Role, Quota] = {}
         self.book: QuotaBook | None = None
-        """None while no role has a quota."""
+        """The quota accounts; None while no role has a quota."""
         self.claims: dict[Host, Claim] = {}
         self.opened: dict[AgentId, None] = {}
         """The agents that were added or activated, until the master has looked at them."""
@@ -173,15 +179,15 @@ class SchedulingState:
         self.firm: dict[QueueEntry, None] = {}
         """The jobs for which capacity has been kept, oldest first."""
         self.inherited_firm: set[FrameworkId] = set()
-        """Those of the last leader that have not declared their demand yet."""
+        """The last leader's jobs with a firm plan that have not declared their demand yet."""
         self.overdue: dict[QueueEntry, None] = {}
         """The jobs that go first because they have waited for `overdue_after_us`, longest first."""
         self.overdue_after_us = 0
-        """0: nobody is ever overdue."""
+        """The wait after which a job is overdue; 0: never."""
         self.overdue_lead = 0
         """How much more has lately started as overdue than by fair share, in millionths of the cluster."""
         self._arrivals: list[QueueEntry] = []
-        """Those who have begun to wait since the last run. Only a run is told the time."""
+        """The jobs that have begun to wait since the last run. Only a run is told the time."""
         self._aged_us = 0
         self._is_stale = False
         """`totals` differ from those that the tree is ordered by."""
@@ -230,7 +236,9 @@ class SchedulingState:
         return borrows and job.role in self.facts.roles_past_cordon(host.agent_id)
 
     def may_keep_capacity(self, job: QueueEntry) -> bool:
-        """Workers end with their driver, and get their capacity together with its next attempt."""
+        """Whether capacity may be kept for the job. Workers end with their driver, and get their capacity together with
+        its next attempt.
+        """
         has_role = job.role in self.frameworks[job.framework_id].roles
         return has_role and (job.has_driver or not job.preferences.driver)
 
@@ -320,7 +328,7 @@ class SchedulingState:
                     yield self.hosts[agent], task
 
     def count_peers(self, job: QueueEntry, request: ResourceRequest) -> Peers | None:
-        """Return where those tasks run; None if the request has no relations."""
+        """Return where the job's tasks run that the request's relations count; None if the request has no relations."""
         if not request.relations:
             return None
         peers = Peers(request)
@@ -427,9 +435,11 @@ class SchedulingState:
         return bundle
 
     def _cut_to_quota(self, job: QueueEntry, account: QuotaAccount, bundle: Bundle) -> Bundle | None:
-        """A replacement goes before the queue and its plans. Without the claims of higher priorities, a preempted
-        instance would take back the quota that it has just freed, and be preempted again for ever. Other jobs yield
-        only to preemptions that are short of quota, which have victims on a host where they claim nothing."""
+        """Cut an offer to what the quotas allow the job. A replacement goes before the queue and its plans. Without the
+        claims of higher priorities, a preempted instance would take back the quota that it has just freed, and be
+        preempted again for ever. Other jobs yield only to preemptions that are short of quota, which have victims on a
+        host where they claim nothing.
+        """
         if not self.claims or not (self.prioritized or job in self.replacing):
             return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
 
@@ -477,7 +487,7 @@ class SchedulingState:
         self.tree.record_use(now_us)
 
     def _find_overdue(self) -> None:
-        """Of a user's queue, only the next job can be overdue.
+        """Find the overdue jobs. Of a user's queue, only the next job can be overdue.
 
         A long queue is soon old as a whole, and must not shut out everybody. So once overdue jobs are a whole cluster
         ahead, they take turns with fair share. Until their turn, a wait counts only from the last start in its queue.
@@ -524,7 +534,7 @@ class SchedulingState:
         self.firm.pop(job, None)
 
     def end_wait(self, job: QueueEntry) -> None:
-        """The job has had its turn, and needs a new one for whatever else it wants."""
+        """Record that the job has had its turn, and needs a new one for whatever else it wants."""
         self.forget_plan(job)
         self.overdue.pop(job, None)
         job.is_unplaceable = False
@@ -860,7 +870,9 @@ def _add_count(counts: Counter[K], key: K, change: int) -> None:
 
 
 class PriorityRanges(NamedTuple):
-    """By priority group: the lowest priority that holds resources, and the highest that waits."""
+    """A table of two priorities for each priority group: the lowest that holds resources, and the highest
+    that waits.
+    """
 
     state: SchedulingState
     lowest: dict[Hashable, int]

@@ -1,4 +1,5 @@
-"""What is free when. Planned starts and expected starts are both found by `Timeline.earliest_start`.
+"""A timeline of the hosts' future free capacity. Planned starts and expected starts are both found by
+`Timeline.earliest_start`.
 
 A timeline begins with a snapshot and a rule for when each running task ends. That gives each host a **profile**: its
 free capacity as a step function of time. A **booking** takes capacity from the profiles, so later searches keep out of
@@ -31,35 +32,39 @@ from mesos_actor.actors.master_parts.scheduling.request import NEVER_US, Need, P
 from mesos_actor.actors.master_parts.scheduling.snapshot import Search, Snapshot
 
 SOMEDAY_US = 1 << 80
+"""A time after all known times, from which on a timeline places the ends of tasks without a time limit."""
 SIMULTANEOUS_US = 2_000_000
-"""Ends this close count as one. The ranks of a gang never start at quite the same time, and a plan for the moment at
-which just enough of them have ended would leave nothing spare."""
+"""The interval within which the ends of tasks count as simultaneous. The ranks of a gang never start at quite the same
+time, and a plan for the moment at which just enough of them have ended would leave nothing spare.
+"""
 MAX_PLACEMENTS = 32
-"""How often a search tries to place a gang whose tasks each have free capacity, but not together. One last try
-follows."""
+"""The most times that a search tries to place a gang whose tasks each have free capacity, but not together. One last
+try follows.
+"""
 MAX_PEER_ENDS = 8
-"""The ends of a job's own tasks that a search under relations looks at. Each end changes the free capacity on all
-hosts."""
+"""The most ends of a job's own tasks that a search under relations examines. Each end changes the free capacity on all
+hosts.
+"""
 
 EndRule: TypeAlias = Callable[[Host, Occupant], int]
-"""Returns when the occupant of a host ends; NEVER_US if no plan may count on that."""
+"""A function that returns when the occupant of a host ends; NEVER_US if no plan may count on that."""
 Placement: TypeAlias = dict[Host, Load]
-"""What a start takes of each host."""
+"""The load that a start puts on each host."""
 _TIME_OF = attrgetter("time_us")
 _SPEC_OF = attrgetter("spec")
 
 
 class Release(msgspec.Struct, eq=False):
-    """Capacity that will become free."""
+    """Capacity on a host that will become free at a future time, when its occupant ends."""
 
     time_us: int
     load: Load
-    """The part that the searching job can use."""
+    """The part of the released capacity that the searching job can use."""
     occupant: Occupant
 
 
 class Booking(msgspec.Struct):
-    """A start, and the capacity that it takes."""
+    """A job's future start on a timeline, with the capacity that it takes on each host."""
 
     job: QueueEntry
     start_us: int
@@ -128,7 +133,8 @@ class Profile:
 
 
 class Timeline:
-    """The profiles of hosts and quotas, each made at its first use. The work is counted in the snapshot.
+    """The future free capacity of hosts and quotas, on which plans search for the earliest start. Each profile is made
+    at its first use. The work is counted in the snapshot.
 
     Args:
         snapshot: What runs where.
@@ -142,7 +148,7 @@ class Timeline:
         self._end_rule = end_rule
         self._quota_hosts = quota_hosts
         self._profiles: dict[Host, dict[Hashable, Profile]] = {}
-        """On a host with reservations or a claim, jobs see different profiles."""
+        """The hosts' profiles so far. On a host with reservations or a claim, jobs see different profiles."""
         self._bookings: dict[Host, list[Booking]] = {}
         self._quotas: dict[QuotaAccount, Profile] = {}
 
@@ -264,7 +270,9 @@ class Timeline:
         return [(host, self._end_rule(host, task)) for host, task in peers]
 
     def _clock_us(self, time_us: int) -> int:
-        """A task without a time limit may end at any moment, so maintenance is judged as for a start now."""
+        """Convert a time on the timeline to one on the clock. A task without a time limit may end at any moment, so
+        maintenance is judged as for a start now.
+        """
         return time_us if time_us < SOMEDAY_US else self._now_us
 
     def _has_quota_capacity(self, search: Search, start_us: int) -> bool:
@@ -363,7 +371,7 @@ class Timeline:
 
 
 class _Counts:
-    """How many tasks of each need fit on each host, at the time that a search has reached."""
+    """Counts of the tasks of each need that fit on each host, at the time that a search has reached."""
 
     def __init__(self, search: Search, peers: dict[Need, Peers]) -> None:
         self.search = search
@@ -390,7 +398,7 @@ class _Counts:
 
 
 class Packing:
-    """Puts the tasks of a search into given capacities, by best fit."""
+    """A best-fit packing of a search's tasks into given free capacities of hosts."""
 
     def __init__(
         self,

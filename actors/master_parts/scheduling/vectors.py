@@ -13,7 +13,7 @@ Vector: TypeAlias = tuple[int, ...]
 """Thousandths of each scalar kind over all roles, in the order of `Kinds.index`."""
 
 FIRST_SPECIAL_INDEX = 3
-"""Every vector begins with cpus, mem and disk. GPUs and the like follow from here."""
+"""The index in a resource vector at which GPUs and the like begin, after cpus, mem and disk."""
 MAX_SCALAR_KINDS = 64
 """Limit on scalar kinds that count towards shares. Kinds that appear later are offered, but not counted."""
 
@@ -32,7 +32,7 @@ def count_fitting(vector: Vector, shape: Vector, most: int) -> int:
 
 
 class Kinds:
-    """Maps scalar kinds to vector indexes."""
+    """A mapping from the kinds of scalar resource, such as cpus and mem, to their indexes in a resource vector."""
 
     def __init__(self) -> None:
         self.index = {"cpus": 0, "mem": 1, "disk": 2}

@@ -25,10 +25,13 @@ from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
 from mesos_actor.protocol.task_state import TaskState
 
 CHECK_US = SECOND_US
+"""The interval between checks of the capacity that is kept for services' ended instances."""
 ANSWER_CHECKS = 2
-"""A connected scheduler that has acknowledged an end says within so many checks what capacity it wants."""
+"""The number of checks within which a connected scheduler that has acknowledged an end must say what capacity
+it wants.
+"""
 MAX_CHECKS = 120
-"""The capacity of an ended task is kept for at most so many checks, if its scheduler is away or stuck."""
+"""The most checks for which the capacity of an ended task is kept, if its scheduler is away or stuck."""
 
 
 class _End(msgspec.Struct):
@@ -45,7 +48,9 @@ class _Service(msgspec.Struct):
 
 
 class EndedInstances(TermPart):
-    """Has a timer only while a scheduler has not answered an end."""
+    """The leader's part that keeps the capacity of a service's ended instance until the service's scheduler has
+    responded. It has a timer only while a scheduler has not.
+    """
 
     def __init__(self, tables: TermTables, offers: Offers) -> None:
         super().__init__(tables)
@@ -71,7 +76,7 @@ class EndedInstances(TermPart):
 
     @on_event("kept_capacity_declared")
     def use_declared_capacity(self, _ctx: Context, framework: FrameworkEntry, capacities: Sequence[KeptRoom]) -> None:
-        """Keep the capacity that the scheduler has declared, in place of that of the ends that it has heard of."""
+        """Keep the capacity that the scheduler has declared, in place of that of the ends that it has acknowledged."""
         service = self._services.setdefault(framework.framework_id, _Service())
         service.declared = [capacity for capacity in capacities if not capacity.resources.error()]
         service.declared_ends = {capacity.ended_task for capacity in service.declared}
@@ -101,7 +106,7 @@ class EndedInstances(TermPart):
 
     @timer("ended-instances")
     def check(self, ctx: Context, _rest: str) -> None:
-        """Give up the capacity about which the schedulers have said nothing in time."""
+        """Give up the kept capacity that the schedulers have not confirmed in time."""
         for framework_id, service in list(self._services.items()):
             framework = self.cluster.frameworks.get(framework_id)
             if framework is None:
@@ -120,7 +125,7 @@ class EndedInstances(TermPart):
 
 
 def _has_expired(framework: FrameworkEntry, task: TaskEntry, end: _End) -> bool:
-    """Count one check."""
+    """Count one check, and return whether the ended task's capacity is to be given up."""
     end.checks += 1
     if framework.connected and _is_heard(framework, task):
         end.checks_since_heard += 1

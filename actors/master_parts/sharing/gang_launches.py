@@ -22,7 +22,7 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 MAX_ADDED_BYTES = 4 << 20
-"""The lists of addresses in all tasks for one agent, which must fit in a message."""
+"""The most bytes of address lists that are added to a gang's tasks for one agent, which must fit in a message."""
 
 
 def with_ranks(accepts: Sequence[Accept], hosts: Sequence[str]) -> list[Accept] | None:
@@ -86,7 +86,9 @@ def _standard_names(env: dict[str, str], node_rank: int, has_gpus: bool) -> dict
 
 
 class GangLaunches(TermPart):
-    """Validates every accept of a gang before it carries out the first."""
+    """The leader's part that launches a gang, all tasks or none: it validates every accept before it carries out the
+    first.
+    """
 
     def __init__(self, tables: TermTables, launches: Launches) -> None:
         super().__init__(tables)

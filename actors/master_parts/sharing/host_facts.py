@@ -33,13 +33,16 @@ from mesos_actor.protocol.resources.bundle import Attributes, Resources, total
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_EXAMINED_OFFERS = 100
+"""The most outstanding offers that `uncut_lasting_offers` examines."""
 SUSPECT_STREAK = 3
-"""After this many quick failures in a row, every job prefers other hosts. A job's own failure counts at once."""
+"""The number of quick failures in a row on a host after which every job prefers other hosts. A job's own failure counts
+at once.
+"""
 _NOTHING = Resources()
 
 
 class _Owner(NamedTuple):
-    """What the tasks of one job have in common."""
+    """The properties that the tasks of one job have in common."""
 
     job: QueueEntry
     runs_until_stopped: bool
@@ -47,7 +50,9 @@ class _Owner(NamedTuple):
 
 
 def sidecars_on(agent: AgentEntry) -> dict[TaskEntry, list[TaskEntry]]:
-    """Return each main task there that holds resources, with its sidecars. A sidecar without one counts as one."""
+    """Return each of the agent's main tasks that holds resources, with its sidecars. A sidecar without a main task
+    counts as a main task.
+    """
     held = [task for task in agent.tasks if task.held]
     groups: dict[TaskEntry, list[TaskEntry]] = {task: [] for task in held}
     sidecars = [task for task in held if is_sidecar(task.task_id)]
@@ -61,7 +66,9 @@ def sidecars_on(agent: AgentEntry) -> dict[TaskEntry, list[TaskEntry]]:
 
 
 class MasterFacts(HostFacts):
-    """The facts of one term. Creating them gives them to the term's scheduler core."""
+    """The master's implementation of `HostFacts`, which answers the scheduler core's questions about hosts and tasks.
+    Creating it attaches it to the term's scheduler core.
+    """
 
     def __init__(self, tables: TermTables) -> None:
         self._tables = tables
@@ -118,7 +125,9 @@ class MasterFacts(HostFacts):
         return tasks is not None and any(map(self._is_exclusive, tasks))
 
     def _is_exclusive(self, task: TaskEntry) -> bool:
-        """Anybody can label a small task as exclusive. That must not close a host for which its role has not paid."""
+        """Whether the task counts as exclusive. Anybody can label a small task as exclusive. That must not close a host
+        for which its role has not paid.
+        """
         if not task.held or task not in self._cluster.exclusive_tasks.get(task.agent_id, ()):
             return False
         whole = self._cluster.agents[task.agent_id].info.resources
@@ -200,7 +209,9 @@ class MasterFacts(HostFacts):
         )
 
     def _executors_on(self, agent: AgentEntry, tasks: list[Occupant]) -> list[Occupant]:
-        """An executor is taken to end some time after its newest task. One without a task may stay for ever."""
+        """List the agent's executors as occupants. An executor is taken to end some time after its newest task. One
+        without a task may stay for ever.
+        """
         newest = {}
         for occupant in tasks:
             assert isinstance(occupant.subject, TaskEntry)

@@ -1,4 +1,5 @@
-"""Keeps the scheduler core's past use in the registry, so that the next leader goes on from it.
+"""Persists the fair-share history (the scheduler core's past use) in the registry, so that the next leader continues
+from it.
 
 It is written when somebody's has grown by half since the last write, when the last task has ended, and hourly while
 tasks run. So on a young cluster even seconds count, and the writes grow only with the logarithm of a user's time. Decay
@@ -19,24 +20,31 @@ from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.registry import Committed, PastUseRecord, ProposalRefused, SetPastUse
 
 WHOLE = 10**15
-"""The whole cluster, in the record's unit."""
+"""The share of the whole cluster, in the unit of the registry's record of past use."""
 GROWTH = 1.5
+"""The factor by which a past use must have grown since the last write to cause a new write."""
 NOTABLE_PART = 0.001
-"""A use below this part of the largest waits for the next write."""
+"""The fraction of the largest past use below which a use causes no write."""
 MIN_CHECK_US = 2 * SECOND_US
+"""The shortest interval between checks whether past use must be written."""
 CHECK_US_PER_AVERAGE = 1_000
-"""Many thousands of users are checked less often."""
+"""The least interval between checks, per stored average: many thousands of users are checked less often."""
 MAX_UNWRITTEN_US = 3_600 * SECOND_US
+"""The longest time between two writes of past use while tasks run."""
 RETRY_US = 600 * SECOND_US
 """The pause after a refusal, whose cause lasts: a full disk."""
 MAX_RECORD_BYTES = 512 << 10
-"""Beyond this, the smallest averages are left out."""
+"""The size limit of the record of past use. Beyond it, the smallest averages are left out."""
 BYTES_PER_AVERAGE = 16
+"""The estimated size of one average in the record, without the names of its role and principal."""
 MAX_FIRM = 100
+"""The most jobs with a firm planned start that the record names."""
 
 
 class PastUseWriter(TermPart):
-    """No other work waits for its writes, and it has no timer while the cluster has no tasks."""
+    """The leader's part that writes the roles' and users' past use to the registry. No other work waits for its writes,
+    and it has no timer while the cluster has no tasks.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)
@@ -64,13 +72,13 @@ class PastUseWriter(TermPart):
 
     @on_event("allocated")
     def note_allocation(self, ctx: Context) -> None:
-        """Call this after an allocation, which may have made a planned start firm."""
+        """Note an allocation, which may have made a planned start firm."""
         if self._firm() != self._written_firm:
             self.timers.advance(ctx, "past-use", self._shortest_delay_us(ctx))
 
     @on_event("tasks_added")
     def note_tasks(self, ctx: Context) -> None:
-        """Call this when tasks are launched, or an agent has reported some."""
+        """Note that tasks were launched, or that an agent has reported some."""
         self._launched_us = ctx.now_us
         self.timers.advance(ctx, "past-use", self._shortest_delay_us(ctx))
 
@@ -101,7 +109,7 @@ class PastUseWriter(TermPart):
         return any(value > max(notable, GROWTH * self._written.get(key, 0)) for key, value in averages.items())
 
     def _write(self, ctx: Context, averages: Mapping[UsageKey, float]) -> bool:
-        """Returns whether the write was proposed."""
+        """Propose a write of the averages. Returns whether the write was proposed."""
         if self.registry.pending.about("past-use") is not None:
             return False
 
@@ -127,7 +135,7 @@ class PastUseWriter(TermPart):
 
 
 def largest_averages(averages: Mapping[UsageKey, float]) -> tuple[tuple[str, str, int], ...]:
-    """Return as many as fit in the record."""
+    """Return as many of the largest averages as fit in the registry's record."""
     kept = []
     size_bytes = 0
     for role, principal in sorted(averages, key=averages.__getitem__, reverse=True):

@@ -40,7 +40,7 @@ from mesos_actor.protocol.ownership import PREEMPTION
 from mesos_actor.protocol.resources.bundle import Resources
 
 VICTIMS_PER_PASS = 2_000
-"""The victims of one preemption that a pass asks to end. More would delay the leader's heartbeats."""
+"""The most victims of one preemption that a pass asks to end. More would delay the leader's heartbeats."""
 RETRY_US = SECOND_US
 """Pause after a plan that found nothing."""
 ANSWER_US = 2 * SECOND_US
@@ -48,6 +48,7 @@ ANSWER_US = 2 * SECOND_US
 KILL_SLACK_US = 10 * SECOND_US
 """How long a claim waits for its victims beyond the longest grace period."""
 MAX_PAUSE_US = 300 * SECOND_US
+"""The longest pause in the exponential back-off of an owner whose preemptions were of no use."""
 _REASONS = {
     Cause.GUARANTEE: "is guaranteed",
     Cause.PRIORITY: "has a higher priority",
@@ -55,11 +56,11 @@ _REASONS = {
     Cause.REPLACEMENT: "replaces an instance of a running service",
     Cause.RESCUE: "could not start otherwise",
 }
-"""Each completes "for a task that"."""
+"""The text for each cause of a preemption, which completes "for a task that"."""
 
 
 class BackoffKey(NamedTuple):
-    """Who pauses after a preemption that was of no use."""
+    """The principal and role that must back off after a preemption that was of no use."""
 
     principal: str
     role: str
@@ -70,14 +71,16 @@ class BackoffKey(NamedTuple):
 
 
 class Pause(NamedTuple):
-    """How many of an owner's preemptions in a row were of no use, and when the next may begin."""
+    """An owner's preemption back-off: the number of useless preemptions in a row, and the time when the next
+    may begin.
+    """
 
     failures: int = 0
     until_us: int = 0
 
 
 class Victim(NamedTuple):
-    """A task or a custom executor that must end."""
+    """A task or a custom executor that a preemption must end."""
 
     agent_id: AgentId
     job: QueueEntry
@@ -87,12 +90,12 @@ class Victim(NamedTuple):
     sidecars: tuple[TaskEntry, ...] = ()
 
     def has_ended(self) -> bool:
-        """A task that is queued for resources has not."""
+        """Whether the victim has ended. A task that is queued for resources has not."""
         return not (self.subject.is_live if isinstance(self.subject, TaskEntry) else self.subject.held)
 
 
 class Preemption(msgspec.Struct, eq=False):
-    """One plan that is being carried out."""
+    """The state of one preemption in progress: its job, its claims on hosts, and its victims."""
 
     job: QueueEntry
     cause: Cause
@@ -118,7 +121,7 @@ class Preemption(msgspec.Struct, eq=False):
 
 
 class Evictions:
-    """Ends the victims of preemptions: first with their grace periods, and then at once."""
+    """A helper that ends the victims of preemptions: first with their grace periods, and then at once."""
 
     def __init__(self, tables: TermTables, offers: Offers, kills: Kills) -> None:
         self._tables = tables
@@ -230,7 +233,7 @@ def _tasks_of(agent: AgentEntry, framework_id: FrameworkId, subject: TaskEntry |
 
 
 class Preemptor(TermPart):
-    """Begins, follows and ends preemptions."""
+    """The leader's part that begins, tracks and ends preemptions."""
 
     def __init__(self, tables: TermTables, offers: Offers, kills: Kills, stops: VoluntaryStops) -> None:
         super().__init__(tables)
@@ -373,7 +376,9 @@ class Preemptor(TermPart):
         return job not in self._state.waiting and not self.outstanding.count_of(job.framework_id)
 
     def _may_grow(self, ctx: Context, preemption: Preemption) -> bool:
-        """Tasks that reach their minimum age must not wait for the grace period of the earlier victims."""
+        """Whether a preemption under way may take further victims. Tasks that reach their minimum age must not wait for
+        the grace period of the earlier victims.
+        """
         if not (preemption.is_partial and preemption.victims) or ctx.now_us < preemption.began_us + RETRY_US:
             return False
         if preemption.cause is Cause.RESCUE:  # it is for one task or gang, and a second plan might be refused
@@ -393,7 +398,7 @@ class Preemptor(TermPart):
         self._offers.schedule_allocation(ctx)
 
     def _pause_if_useless(self, ctx: Context, preemption: Preemption) -> None:
-        """The owner must pause if the job has launched nothing."""
+        """Make the job's owner back off if the job has launched nothing after its preemption."""
         owner = BackoffKey.of(preemption.job)
         failures = self.pauses.pop(owner, Pause()).failures
         if preemption.job.accepts == preemption.accepts:

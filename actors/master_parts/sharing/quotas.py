@@ -1,4 +1,5 @@
-"""Operators' requests about quotas: checks them, writes them to the registry, and passes them to the scheduler core.
+"""The master's handling of operators' requests about quotas: checks them, writes them to the registry, and passes them
+to the scheduler core.
 
 Source: Mesos src/master/quota_handler.cpp.
 """
@@ -37,7 +38,9 @@ USE_FORCE = "(use 'force' flag to bypass this check)"
 
 
 class Quotas(TermPart):
-    """Keeps the quotas of the registry, the tables and the scheduler core equal."""
+    """The leader's part that handles requests to change quotas. It keeps the quotas of the registry, the tables and the
+    scheduler core equal.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers) -> None:
         super().__init__(tables)

@@ -1,4 +1,5 @@
-"""Keeps a host that has just opened for the services with `every_host`, until their instances there are ready.
+"""A start-up gate that keeps a newly available host for the services with `every_host`, until their instances there are
+ready.
 
 Hosts are added because work waits. That work would fill them before a service has heard of them, and may need the
 service from its first second. A hold is bounded, so a broken service only delays a host. (Kubernetes: startup taints)
@@ -25,7 +26,9 @@ from mesos_actor.protocol.messages.registry import AgentRecord
 from mesos_actor.protocol.messages.values import Demand
 
 MAX_HOLD_US = 30 * SECOND_US
+"""The longest time that a new host is kept for the services with `every_host`."""
 PASS_US = 250_000
+"""The interval between checks whether held hosts can be released."""
 
 
 class _Hold(NamedTuple):
@@ -34,7 +37,9 @@ class _Hold(NamedTuple):
 
 
 class StartupGate(TermPart):
-    """Maintains `SchedulingState.kept_for`."""
+    """The leader's part that keeps other jobs off a new host until its `every_host` services are ready. It maintains
+    `SchedulingState.kept_for`.
+    """
 
     def __init__(self, tables: TermTables, offers: Offers) -> None:
         super().__init__(tables)
@@ -64,7 +69,9 @@ class StartupGate(TermPart):
 
     @on_event("agent_returning")
     def note_return(self, ctx: Context, lost: AgentRecord) -> None:
-        """Offer an unreachable host that is back to nobody, until those that were lost at about its time are too."""
+        """Withhold a host that has returned from all offers, until the hosts that were lost at about the same time are
+        back too.
+        """
         if lost.agent_id not in self._missing:
             window_us = self.settings.outage_window_ms * 1_000
             away = (other for other in self.cluster.inactive_agents.values() if other.state == "unreachable")

@@ -1,4 +1,6 @@
-"""The request that replaces the access table, quotas, weights and time limits in one write, and the query for them."""
+"""The master's handling of the teams' configuration: the request that replaces the access table, quotas, weights and
+time limits in one write, and the query for them.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +30,13 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.access import make_teams, quota_changes, teams_error
 
 MAX_BLOCKED_JOBS = 20
-"""How many a dry run names."""
+"""The most jobs that a dry run names as blocked by the new limits."""
 
 
 class TeamRequests(TermPart):
-    """Proposes the teams as a whole, and hands each committed record to the part that owns it."""
+    """The leader's part that writes the teams' whole configuration to the registry, and hands each committed record to
+    the part that owns it.
+    """
 
     def __init__(
         self, tables: TermTables, authorizer: Authorizer, quotas: Quotas, time_limits: TimeLimits, operators: Operators

@@ -1,4 +1,5 @@
-"""Operators' requests about default and maximum time limits, and the queries about them.
+"""The master's handling of operators' requests about tasks' default and maximum time limits, and of the queries about
+those limits.
 
 The rules are in state/time_limits.py.
 """
@@ -37,7 +38,9 @@ if TYPE_CHECKING:
 
 
 class TimeLimits(TermPart):
-    """Keeps the time limits of the registry and the tables equal."""
+    """The leader's part that handles requests to change time limits. It keeps the limits of the registry and the tables
+    equal.
+    """
 
     def __init__(self, tables: TermTables, registry: RegistryClient, offers: Offers, operators: Operators) -> None:
         super().__init__(tables)
@@ -90,7 +93,7 @@ def _list_limits(view: View, _match: Mapping[str, str], after: str) -> Iterable[
 
 
 def _judge_request(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:
-    """See TimeRequest. Raises InvalidInput."""
+    """Answer the query that asks which time limit a task would get (`TimeRequest`). Raises InvalidInput."""
     try:
         request = msgspec.json.decode(match.get("request", ""), type=TimeRequest)
     except msgspec.DecodeError as error:
@@ -126,7 +129,9 @@ def _judge_request(view: View, match: Mapping[str, str], after: int) -> Iterable
 
 
 def _refusal_by_running_tasks(view: View, framework: FrameworkEntry, limit_ms: int) -> str:
-    """Another partition may allow the limit, but a task that runs cannot move there."""
+    """Check a new time limit against the hosts of the job's running tasks. Another partition may allow the limit, but a
+    task that runs cannot move there.
+    """
     for agent_id, role in dict.fromkeys((task.agent_id, task.role) for task in framework.tasks.values()):
         strictest = view.cluster.time_limits.strictest_on(view.cluster.agents[agent_id], role)
         if exceeds(limit_ms, strictest.max_ms):

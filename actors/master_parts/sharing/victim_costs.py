@@ -1,4 +1,6 @@
-"""Tells a plan for a preemption which instances their services need, by the services' disruption budgets."""
+"""Rates the victims of a preemption by their services' disruption budgets, so that a plan knows which instances the
+services need.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,9 @@ def minimum_for(cluster: ClusterState, victim: Occupant, *, is_elastic: bool) ->
 
 
 class BudgetedCosts(VictimCosts):
-    """`is_elastic`: the plan takes only elastic tasks."""
+    """The costs of one preemption plan's victims, by their services' disruption budgets. With `is_elastic`, the plan
+    takes only elastic tasks.
+    """
 
     def __init__(self, cluster: ClusterState, now_us: int, *, is_elastic: bool) -> None:
         self._cluster = cluster

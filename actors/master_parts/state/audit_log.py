@@ -12,7 +12,9 @@ Position = tuple[int, int]
 
 
 class AuditLog:
-    """The lines that the registry has, and those that it does not have yet; both by principal."""
+    """The leader's in-memory audit log, by principal: the lines that the registry has, and those that it does not have
+    yet.
+    """
 
     def __init__(self) -> None:
         self.stored: dict[str, tuple[AuditLine, ...]] = {}

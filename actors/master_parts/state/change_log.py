@@ -11,12 +11,15 @@ from collections.abc import Callable
 from mesos_actor.actors.master_parts.state.entries import TaskEntry
 
 Changed = TaskEntry | int | str | tuple[str, ...]
-"""A task; the number of a forgotten task; an offer id; `("agent", id)`, `("framework", id)`, `("executor", agent,
-framework, id)`, `("role", name)` or `("master",)`."""
+"""The key of one change: a task; the number of a forgotten task; an offer id; `("agent", id)`, `("framework", id)`,
+`("executor", agent, framework, id)`, `("role", name)` or `("master",)`.
+"""
 
 
 class ChangeLog:
-    """The change log of one term. Positions count all its entries, including dropped ones."""
+    """The log of changes to the leader's tables in one term, which watchers read. Positions count all its entries,
+    including dropped ones.
+    """
 
     def __init__(self) -> None:
         self.notes: list[Changed] = []

@@ -23,7 +23,7 @@ from mesos_actor.protocol.messages.values.commands import ExpectedPart
 
 
 class Holding(NamedTuple):
-    """A part, and an agent that has it."""
+    """One part of a checkpoint, together with an agent that stores it."""
 
     agent_id: AgentId
     part: HeldPart

@@ -77,18 +77,22 @@ from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
 MAX_MAIL = 4
-"""Messages that wait for the scheduler of a dormant job. The senders of further ones repeat them."""
+"""The most messages that wait for the scheduler of a dormant job. The senders of further ones repeat them."""
 MAX_MAILED_STATUSES = 2 * MAX_FEW
-"""The same for the master's own news of tasks. Reconciliation tells the rest, but without their causes."""
+"""The most status updates from the master itself that wait for the scheduler of a dormant job. Reconciliation tells the
+rest, but without their causes.
+"""
 Key = tuple[FrameworkId, AgentId, Role]
 K = TypeVar("K")
 V = TypeVar("V")
 MAX_LONGEST_RUNS = 10_000
-"""Principals whose longest task is remembered. The planner takes any other for a newcomer."""
+"""The most principals whose longest task is remembered. The planner takes any other for a newcomer."""
 
 
 class ClusterState:
-    """The tables described in the module docstring. Every lookup is a dictionary lookup."""
+    """The leader's tables of agents, frameworks, tasks and executors, and of the resources that they hold. Every lookup
+    is a dictionary lookup.
+    """
 
     def __init__(
         self,
@@ -520,7 +524,9 @@ class ClusterState:
             framework.usage.measure(task)
 
     def _wake_unless_expected(self, framework: FrameworkEntry, agent: AgentEntry, task: TaskEntry) -> None:
-        """A task that a dormant job does not expect is from a lost agent, or is newer than a restored backup."""
+        """Wake a dormant job for a task that it does not expect: one from a lost agent, or newer than a restored
+        backup.
+        """
         key = (task.framework_id, task.task_id)
         is_expected = key in agent.expected_tasks or is_sidecar(task.task_id)
         agent.expected_tasks.pop(key, None)

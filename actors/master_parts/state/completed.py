@@ -1,4 +1,4 @@
-"""The ended frameworks and tasks, and the refused launches, that the leader remembers in bounded ring buffers."""
+"""Bounded ring buffers in which the leader remembers ended frameworks, ended tasks and refused launches."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ from mesos_actor.protocol.ids import (
 
 
 class CompletedTable:
-    """Holds the ended frameworks, and enforces the limits on every framework's ended tasks and refused launches."""
+    """The leader's table of ended frameworks, which also enforces the limits on every framework's ended tasks and
+    refused launches.
+    """
 
     def __init__(self, settings: MasterSettings, live: dict[FrameworkId, FrameworkEntry], changes: ChangeLog) -> None:
         self._settings = settings

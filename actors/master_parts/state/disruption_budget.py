@@ -1,4 +1,6 @@
-"""Which instances of a service the cluster may stop without breaking its minimum. (Kubernetes: PodDisruptionBudget)"""
+"""Disruption budgets, which say which instances of a service the cluster may stop without breaking the service's
+minimum. (Kubernetes: PodDisruptionBudget)
+"""
 
 from __future__ import annotations
 
@@ -31,8 +33,9 @@ def minimum_of(cluster: ClusterState, framework: FrameworkEntry) -> int:
 
 
 class DisruptionBudget:
-    """The instances of one service that can be relied on now: those with a ready task on a connected host, which nobody
-    is about to stop. The tasks on `silent` hosts are left out too."""
+    """The disruption budget of one service. It counts the instances that can be relied on now: those with a ready task
+    on a connected host, which nobody is about to stop. The tasks on `silent` hosts are left out too.
+    """
 
     def __init__(
         self, cluster: ClusterState, service: FrameworkEntry, now_us: int, silent: Container[AgentId] = ()

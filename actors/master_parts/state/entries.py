@@ -62,19 +62,19 @@ from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.protocol.validation.network import MAX_PORT
 
 ENTRY_BYTES = 1_000
-"""The memory of a plain task or a refused launch."""
+"""The estimated memory that the leader needs for a plain task or a refused launch."""
 MAX_REFUSALS = 100
-"""Refused launches remembered for a framework; the oldest is forgotten."""
+"""The most refused launches that are remembered for a framework; the oldest is forgotten."""
 MAX_DECLINES = 1_000
 """Limit on agents for which a framework's decline reason is stored; the oldest is evicted."""
 MAX_WHY = 200
 """Limit on the characters of a decline reason."""
 MAX_SMALL_BYTES = 4_096
-"""A task with more `size_bytes` loses its labels and texts when the leader forgets it."""
+"""The `size_bytes` above which a task loses its labels and texts when the leader forgets it."""
 
 
 class Refusal(NamedTuple):
-    """A launch that the master has refused."""
+    """A record of a task whose launch the master has refused."""
 
     time_us: int
     agent_id: AgentId
@@ -83,14 +83,15 @@ class Refusal(NamedTuple):
 
 
 class PrincipalUsage(msgspec.Struct, eq=False):
-    """What the leader keeps for the frameworks of one client key. Counts alone would not bound its memory: an executor
-    or an update may have 4 MiB. The sizes are estimates."""
+    """An account of the leader's memory that the frameworks of one client key use. Counts alone would not bound its
+    memory: an executor or an update may have 4 MiB. The sizes are estimates.
+    """
 
     tasks: int = 0
     task_bytes: int = 0
     """The `size_bytes` of its tasks and executors."""
     update_bytes: int = 0
-    """Its unacknowledged updates."""
+    """The size of the principal's unacknowledged updates."""
     past_bytes: int = 0
     """At least the size of its ended tasks and refused launches; exact after they were trimmed."""
 
@@ -182,7 +183,7 @@ class TaskEntry(msgspec.Struct, eq=False):
 
     @property
     def running_since_us(self) -> int:
-        """When its time limit began to count; the time of its launch, if it does not run yet."""
+        """When the task's time limit began to count; the time of its launch, if it does not run yet."""
         for time_us, state, _, _ in self.history:
             if state == TaskState.RUNNING:
                 return time_us
@@ -248,7 +249,7 @@ class TaskEntry(msgspec.Struct, eq=False):
 
 
 class ExecutorEntry(msgspec.Struct, eq=False):
-    """A custom executor that runs, or is about to, on one agent."""
+    """The master's record of a custom executor that runs, or is about to, on one agent."""
 
     info: ExecutorInfo
     role: Role
@@ -261,10 +262,13 @@ class ExecutorEntry(msgspec.Struct, eq=False):
 
 
 MAX_BREAKS = 10
+"""The most breaks of an agent's link that the leader remembers."""
 
 
 class AgentEntry(msgspec.Struct, eq=False):
-    """An admitted agent. `registered`: it has reported its tasks in this term. `connected`: it is reachable."""
+    """The master's record of an admitted agent. `registered`: it has reported its tasks in this term. `connected`: it
+    is reachable.
+    """
 
     number: int
     agent_id: AgentId
@@ -422,7 +426,7 @@ class AgentEntry(msgspec.Struct, eq=False):
 
     @property
     def ends_us(self) -> int:
-        """`AgentInfo.ends_us` by our clock."""
+        """The time at which the host ends (`AgentInfo.ends_us`), by the leader's clock."""
         return self.info.ends_us and self.info.ends_us + self.shift_us
 
     def time_left_ms(self, now_us: int) -> int:
@@ -482,7 +486,7 @@ class AgentEntry(msgspec.Struct, eq=False):
 
     @property
     def resource_version(self) -> str:
-        """As in RunTasks."""
+        """The version of the agent's resources that a launch relies on, as sent in RunTasks."""
         return "" if self.ledger is None else self.ledger.version
 
     def send_access(self, ctx: Context, term: Term, access: Access) -> None:
@@ -503,7 +507,9 @@ class AgentEntry(msgspec.Struct, eq=False):
 
 
 class TimeVerdict(msgspec.Struct, frozen=True, gc=False):
-    """What the operator's time limits mean for a task that has no host yet."""
+    """The result of applying the operator's time limits to a task that has no host yet: its limit and suitable hosts,
+    or a refusal.
+    """
 
     limit_ms: int
     refusal: str = ""
@@ -516,7 +522,7 @@ class TimeVerdict(msgspec.Struct, frozen=True, gc=False):
 
 
 class FrameworkEntry(msgspec.Struct, eq=False):
-    """An admitted framework, connected or not."""
+    """The master's record of an admitted framework, connected or not."""
 
     number: int
     framework_id: FrameworkId
@@ -595,7 +601,9 @@ class FrameworkEntry(msgspec.Struct, eq=False):
         return cls(number, *stored, deque(maxlen=max_completed), record.deadline_us, record.deadline_us)
 
     def shrink(self) -> None:
-        """Free all but the name and the owner. A host's streak of failures can outlive the leader's memory of it."""
+        """Free all of the entry but the name and the owner. A host's streak of failures can refer to a framework that
+        the leader has forgotten.
+        """
         self.info = FrameworkInfo(self.info.name, principal=self.info.principal)
         self.suppressed = ()
         self.demands = ()

@@ -20,11 +20,13 @@ from mesos_actor.protocol.task_state import TERMINAL, TaskState, state_of_outcom
 from mesos_actor.protocol.validation.task_queue import is_queue_drop
 
 MAX_CHARS = 300
-"""Longer causes and task ids are truncated."""
+"""The most characters of a cause or a task id in an event; longer ones are truncated."""
 UNFINISHED = TERMINAL - {TaskState.FINISHED}
-"""The ends of a task that are events."""
+"""The terminal states of a task that are recorded as events: all but FINISHED."""
 BURST_WRITES = 10
-"""Writes of one topic that may follow each other without a delay. One more is allowed per `event_write_delay_ms`."""
+"""The most writes of one topic that may follow each other without a delay (the size of a token bucket). One more is
+allowed per `event_write_delay_ms`.
+"""
 _ROUTINE = ("leader-elected", *EVENT_KINDS["frameworks"])
 """Events that wait for `event_write_delay_ms`, so that they delay neither a failover nor each `mesos-actor run`."""
 _FREQUENT = ("agent-added", "agent-disconnected", "agent-reconnected", "agent-not-ready", "agent-ready")
@@ -34,7 +36,7 @@ Events = Iterable[ClusterEvent]
 
 
 class EventJournal:
-    """The newest events of each topic, including those of earlier terms."""
+    """The leader's journal of cluster events: the newest of each topic, including those of earlier terms."""
 
     def __init__(self, term: Term, cluster: ClusterState, timers: Timers) -> None:
         self.topics = {topic: deque[ClusterEvent](maxlen=MAX_EVENTS) for topic in EVENT_KINDS}

@@ -11,13 +11,15 @@ from itertools import islice
 from mesos_actor.protocol.ids import AgentId
 
 SLICES = 10
-"""Ticks in one ping interval."""
+"""The number of ticks in one ping interval; each tick pings one slice of the agents."""
 MIN_OUTAGE_AGENTS = 2
-"""One silent agent says nothing about the leader's own network."""
+"""The fewest silent agents that can count as an outage. One silent agent says nothing about the leader's own
+network.
+"""
 
 
 class FailureDetector:
-    """Tracks unanswered pings and re-registration windows, by agent id."""
+    """A failure detector for agents, which tracks unanswered pings and re-registration windows by agent id."""
 
     def __init__(self, max_missed: int) -> None:
         self.max_missed = max_missed
@@ -82,7 +84,8 @@ class FailureDetector:
 
 
 class OutageDetector:
-    """Notices when most agents are silent at once. That is more likely a fault of the network than of all those hosts.
+    """A detector of outages, in which most agents are silent at once. That is more likely a fault of the network than
+    of all those hosts.
 
     Agents return one by one, so an outage is over only when most are back and no other has returned for a while.
     (Kubernetes: the node controller stops evicting when all zones are unhealthy.)

@@ -25,20 +25,28 @@ from mesos_actor.protocol.passed_variables import SECRET_LABEL
 from mesos_actor.protocol.validation.workdirs import WORKDIRS_LABEL
 
 REPEAT_US = 7_200 * SECOND_US
-"""A failure within this time of the previous one is a repetition. The rarest timers fire more often."""
+"""The time after a failure of the leader within which another counts as a repetition. The rarest timers fire more
+often.
+"""
 PAUSE_US = 300 * SECOND_US
+"""How long a timer that keeps failing is paused."""
 MAX_BLAMED = 3
-"""Jobs that are suspended for one timer before that timer is paused. The blame is a guess, and may be wrong."""
+"""The most jobs that are suspended for one timer before that timer is paused. The blame is a guess, and may
+be wrong.
+"""
 MAX_ERROR_CHARS = 200
+"""The most characters that are kept of a failure's error message."""
 RESTART_INTENSITY = 10
-"""Restarts that the supervisor must allow in its period. A master waits RESTART_DELAY_US after each new measure, so
-only failures against which no measure helps use them up, and end the process."""
+"""The number of restarts of a master that the supervisor must allow in its period. A master waits RESTART_DELAY_US
+after each new measure, so only failures against which no measure helps use them up, and end the process.
+"""
 RESTART_DELAY_US = 2 * SECOND_US
+"""How long a restarted master waits before it leads, after a job was suspended or a timer paused."""
 
 
 @dataclass(slots=True)
 class Failure:
-    """The latest failure on one job or in one timer."""
+    """A record of the latest exception that the leader raised on one job or in one timer."""
 
     step: str
     """What the leader was doing, such as `the timer 'claims'`."""
@@ -50,12 +58,14 @@ class Failure:
 
 
 class LeaderFailures:
-    """The failures of the masters of one process."""
+    """A circuit breaker that remembers the exceptions of one process's masters across their restarts, and suspends the
+    jobs or pauses the timers that cause them.
+    """
 
     def __init__(self) -> None:
         self.suspended: dict[FrameworkId, Failure] = {}
         self.timers: dict[str, Failure] = {}
-        """By the kind of timer."""
+        """The latest failure in each kind of timer."""
         self.resume_us = 0
         """A restarted master does not lead before this time."""
         self._of_jobs: dict[FrameworkId, Failure] = {}

@@ -1,4 +1,6 @@
-"""An index of frameworks by number, owner, top-level role, name and passed variables, so that nobody visits all."""
+"""An index of frameworks by number, owner, top-level role, name and passed variables, so that no lookup scans
+them all.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,8 @@ _ALL: Key = ("all", "")
 
 
 class FrameworkIndex:
-    """The ids of the live and the removed frameworks. It does not depend on the access table.
+    """An index of the ids of live and removed frameworks, by number, owner, role and name. It does not depend on the
+    access table.
 
     Removed frameworks have lists of their own, so a question about live ones costs the same on an old cluster.
     """

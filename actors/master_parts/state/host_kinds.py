@@ -10,7 +10,7 @@ from mesos_actor.protocol.messages.values import AgentInfo
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 Kind = tuple[Resources, Attributes]
-"""Hosts of one kind have the same resources and attributes."""
+"""The key of a kind of host: hosts of one kind have the same resources and attributes."""
 
 
 def kind_of(info: AgentInfo) -> Kind:
@@ -18,7 +18,9 @@ def kind_of(info: AgentInfo) -> Kind:
 
 
 class HostKinds:
-    """The kinds are in the order of their first hosts."""
+    """An index that groups agents into kinds with equal resources and attributes. The kinds are in the order of their
+    first hosts.
+    """
 
     def __init__(self) -> None:
         self._members: dict[Kind, dict[AgentId, None]] = {}

@@ -19,14 +19,16 @@ from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, BANNED, TRUSTED
 
 
 class KeyFiles(NamedTuple):
-    """What a master's key directory holds for others."""
+    """The published and the authorized keys that a master has read from its key directory."""
 
     published: PublishedKeys = PublishedKeys()
     authorized: Mapping[bytes, Principal] = {}
 
 
 class KeyTable:
-    """Records are kept by their `key_id`. `roles_of` returns the roles of the job with an id."""
+    """The leader's table of admitted keys, invitations and HTTP secrets. Records are kept by their `key_id`. `roles_of`
+    returns the roles of the job with an id.
+    """
 
     def __init__(self, files: KeyFiles, roles_of: Callable[[str], Sequence[str]]) -> None:
         self._roles_of = roles_of
@@ -75,7 +77,7 @@ class KeyTable:
 
     @property
     def http_secrets(self) -> tuple[HttpSecret, ...]:
-        """What gateways must know."""
+        """Return the HTTP secrets that gateways must know."""
         return tuple(self.secrets[name].secret for name in sorted(self.secrets))
 
     def key_holders(self) -> set[str]:
@@ -84,12 +86,12 @@ class KeyTable:
 
     @cached_property
     def for_agents(self) -> UpdateKeys:
-        """What agents must know, without a term. Agents do not admit each other."""
+        """Return the keys that agents must know, without a term. Agents do not admit each other."""
         return self._make_update(self._principal_of)
 
     @cached_property
     def for_previous_agents(self) -> UpdateKeys:
-        """The same for agents of 0.6, which would take a credential's role for a part of its owner's name."""
+        """Return the keys for agents of 0.6, which would take a credential's role for a part of its owner's name."""
         return self._make_update(lambda key: Principal(key.user))
 
     def _principal_of(self, key: KeyRecord) -> Principal:

@@ -1,4 +1,4 @@
-"""Whether the leader is behind with its own work, and what that does to its timeouts.
+"""Detects when the leader is behind with its own work, and extends its timeouts accordingly.
 
 A leader that is behind cannot tell a silent peer from one whose answer it has not read yet. To blame the peer would add
 the work of a restart to the backlog. So a timeout starts again when the leader has caught up.
@@ -10,15 +10,17 @@ from __future__ import annotations
 from mesos_actor.actors.actor import SECOND_US, Context
 
 BEHIND_US = SECOND_US
-"""A leader is behind if messages wait for this long, or if a timer comes this late."""
+"""The delay of messages, or of a timer, from which a leader counts as behind."""
 MAX_EXTENSION_US = 300 * SECOND_US
-"""A timeout ends this much later at most, so that a leader that never catches up still notices failures."""
+"""The most by which lag extends a timeout, so that a leader that never catches up still notices failures."""
 CALM_US = 5 * SECOND_US
-"""A leader that falls behind again within this time has not recovered in between."""
+"""The time for which a leader must keep up before it counts as recovered."""
 
 
 class Lag:
-    """The latest period in which the leader was behind. A periodic timer must call `tick`."""
+    """A tracker of the latest period in which the leader was behind with its messages. A periodic timer must call
+    `tick`.
+    """
 
     def __init__(self) -> None:
         self._since_us = 0
@@ -31,7 +33,7 @@ class Lag:
         self._next_tick_us = ctx.now_us + next_in_us
 
     def is_behind(self, ctx: Context) -> bool:
-        """Whether messages wait for long now, or the process has just stood still."""
+        """Whether messages wait for long now, or the process has just stalled."""
         late_us = ctx.now_us - self._next_tick_us if self._next_tick_us else 0
         lag_us = max(late_us, ctx.backlog_us())
         if lag_us < BEHIND_US:

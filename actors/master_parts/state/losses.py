@@ -1,4 +1,4 @@
-"""What the removal of a host would destroy. A request to remove it must name each such thing."""
+"""Lists the data that the removal of a host would destroy. A request to remove the host must name each item."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ def volumes_at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str])
 
 
 def at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict[str, str]:
-    """Like `volumes_at_stake`, with its unsaved results. Those of an unreachable agent are not known."""
+    """Return the agent's volumes and unsaved results whose loss is not accepted, like `volumes_at_stake`. The results
+    of an unreachable agent are not known.
+    """
     losses = volumes_at_stake(agent, accepted)
     if isinstance(agent, AgentEntry) and RESULTS not in accepted:
         if agent.save_problem:

@@ -8,7 +8,7 @@ from mesos_actor.protocol.validation.hosts import canonical, machine_ids
 
 
 class MaintenanceSchedule:
-    """An index of `maintenance`: which machines have a maintenance window, and which are down."""
+    """An index of the maintenance schedule: which machines have a maintenance window, and which are down."""
 
     def __init__(self, maintenance: Maintenance) -> None:
         self.maintenance = maintenance

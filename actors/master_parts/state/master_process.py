@@ -1,4 +1,4 @@
-"""What a master learns from the process that it runs in, other than by messages."""
+"""The settings and callbacks that a master gets from the process that it runs in, other than by messages."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from mesos_actor.actors.master_parts.state.secret_store import ClusterKeys
 
 
 class MasterProcess(msgspec.Struct, frozen=True, kw_only=True):
-    """The defaults describe a process without keys, history and HTTP."""
+    """The settings and callbacks that a master gets from its process. The defaults describe a process without keys,
+    history and HTTP.
+    """
 
     keeps_history: bool = False
-    """Whether it has the port `history`."""
+    """Whether the process has the port `history`."""
     cluster_keys: ClusterKeys = lambda: ()
     """Returns the keys that encrypt secrets."""
     key_files: Callable[[], KeyFiles] = KeyFiles
@@ -25,4 +27,4 @@ class MasterProcess(msgspec.Struct, frozen=True, kw_only=True):
     measure: Callable[[], dict[str, float]] = lambda: {}
     """Returns the metrics of the runtime and the ports, such as the length of the inbox."""
     failures: LeaderFailures = msgspec.field(default_factory=LeaderFailures)
-    """What the earlier masters of this process have failed on."""
+    """The failures of the earlier masters of this process."""

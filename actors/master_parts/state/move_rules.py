@@ -1,4 +1,4 @@
-"""The rules by which volumes move from one agent, the source, to another, the target. It is a two-phase commit.
+"""The two-phase commit by which volumes move from one agent, the source, to another, the target.
 
     source      target
     sending     receiving    Both copies are locked. The target checks its space, the users stop, the files are copied.
@@ -26,7 +26,7 @@ from mesos_actor.protocol.messages.operations import MovePhase, VolumeMove
 
 
 class Peer(enum.Enum):
-    """What is known of the other agent of a move, if that is not its phase."""
+    """The possible states of the other agent in a volume move, when that agent's phase is not available."""
 
     AWAY = enum.auto()
     LOST = enum.auto()
@@ -36,7 +36,7 @@ class Peer(enum.Enum):
 
 
 class MoveEnd(enum.Enum):
-    """How an agent leaves a move."""
+    """The ways in which an agent ends its part in a volume move: it keeps its copy or deletes it."""
 
     KEEP = enum.auto()
     DELETE = enum.auto()

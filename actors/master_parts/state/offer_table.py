@@ -1,4 +1,4 @@
-"""Outstanding offers: each is issued once and removed once.
+"""The master's table of outstanding offers, each of which is issued once and removed once.
 
 Rule 1: an offer is removed by `pop` (accepted, declined, expired) or `void` (rescinded), never twice, and the caller
 becomes responsible for its resources. Rule 2: this module does not use the scheduler core. Source: Mesos docs/offers
@@ -20,11 +20,13 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.task_queue import MAX_QUEUED
 
 MAX_VOIDED = 10_000
-"""Rescinded offers remembered with their reason, so that a late accept is told why; the oldest is forgotten."""
+"""The most rescinded offers that are remembered with their reason, so that a late accept is told why; the oldest is
+forgotten.
+"""
 
 
 class Outstanding(msgspec.Struct, frozen=True):
-    """An offer, its framework and its expiry time."""
+    """The record of an outstanding offer, with its framework and its expiry time."""
 
     offer: Offer
     framework_id: FrameworkId
@@ -35,7 +37,7 @@ class Outstanding(msgspec.Struct, frozen=True):
 
 
 class OfferTable:
-    """All offers that can still be accepted, oldest first."""
+    """The table of all resource offers that can still be accepted, oldest first."""
 
     def __init__(
         self,
@@ -135,7 +137,7 @@ class OfferTable:
         return gone
 
     def void_reason(self, offer: OfferId) -> str:
-        """Why it was rescinded; empty when it was not, or too long ago."""
+        """Return why the offer was rescinded; empty if it was not, or too long ago."""
         return self._voided.get(offer, "")
 
     def of_framework(self, framework: FrameworkId) -> list[OfferId]:

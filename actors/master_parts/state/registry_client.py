@@ -42,6 +42,7 @@ MAX_REQUESTS = 16
 """Limit on requests waiting for one operation. Beyond it the oldest is dropped, and its sender retries. Teardowns go
 last, or a framework could keep displacing an operator's."""
 REGISTRY = local("registry")
+"""The address of the registry actor in this process."""
 COLLECT_INTERVAL_US = 3_600 * SECOND_US
 """How often old records are forgotten (Mesos: --registry_gc_interval, 15 min)."""
 PROPOSAL_DEADLINE_US = 20 * SECOND_US
@@ -58,7 +59,7 @@ DEPOSED = "This master no longer leads: whether that was written is not known; a
 
 
 class PendingRequest(msgspec.Struct, frozen=True):
-    """A message that waits for an operation, and who sent it."""
+    """A request that waits for a registry write, with its sender."""
 
     sender: Address
     principal: Principal
@@ -81,16 +82,16 @@ class Operation(msgspec.Struct, eq=False):
     deadline_us: int
     proposed_us: int = 0
     request_id: str = ""
-    """As in Propose."""
+    """The `request_id` that is sent in this write's Propose message."""
     principal: Principal = LOCAL
-    """As in Propose."""
+    """The `principal` that is sent in this write's Propose message."""
     audit: AppendAudit | None = None
-    """As in Propose."""
+    """The audit line that is sent in this write's Propose message."""
     requests: list[PendingRequest] = []
 
 
 class Pending:
-    """All pending operations, oldest first; at most `limit`."""
+    """The table of pending registry writes, oldest first; at most `limit`."""
 
     def __init__(self, limit: int, deadline_us: int) -> None:
         self.limit = limit
@@ -196,7 +197,7 @@ class Pending:
 
 
 class RegistryClient(TermPart):
-    """Pending proposals, and the requests that wait for each."""
+    """The leader's client of the registry, which proposes writes and tracks the requests that wait for each."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The former agents of hosts that were installed anew, which are left out so that each host is listed once.
+"""Finds the former agents of reinstalled hosts, which are left out of listings so that each host appears once.
 
 A name proves nothing: any agent can claim one, and an agent that starts before its data disk is mounted looks like a
 new installation. So a former agent is never removed for its name, and may return. The new agent inherits the cordon
@@ -42,6 +42,8 @@ def find_unlisted(cluster: ClusterState) -> set[AgentId]:
 
 
 def _is_same_host(former: AgentEntry | AgentRecord, successor: AgentEntry) -> bool:
-    """Cloned machines may share a name. An installation may change the address, but then follows a cordon."""
+    """Whether two agents are installations of one host. Cloned machines may share a name. An installation may change
+    the address, but then follows a cordon.
+    """
     has_same_address = host_of(former.info.address) == host_of(successor.info.address) and not successor.origin
     return has_same_address or former.cordon is not None

@@ -1,4 +1,4 @@
-"""What the leader knows about the backup from which the registry was restored, if there was a restore."""
+"""The leader's record of the backup from which the registry was restored, if there was a restore."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 @dataclass
 class RestoreState:
-    """The times of the last restore, and which frameworks have come from its backup. The defaults mean: no restore."""
+    """The leader's record of the last restore from a backup: its times, and which frameworks have come from the backup.
+    The defaults mean: no restore.
+    """
 
     backup_us: int = 0
     """When the restored backup was made."""

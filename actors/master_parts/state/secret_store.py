@@ -1,4 +1,6 @@
-"""The leader's secrets, which are encrypted with a key derived from the cluster's, and decrypted only for a launch."""
+"""The leader's store of secrets, which are encrypted with a key derived from the cluster's, and decrypted only for a
+launch.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +14,14 @@ from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.protocol.passed_variables import PREFIX
 
 ClusterKeys = Callable[[], Sequence[bytes]]
-"""Returns the valid keys for secrets, the current one first; none in a cluster without keys."""
+"""A function that returns the valid keys for secrets, the current one first; none in a cluster without keys."""
 MAX_LAUNCH_BYTES = 2 << 20
-"""The secrets of the tasks that are sent to an agent in one message."""
+"""The most bytes of secrets for the tasks that are sent to an agent in one message."""
 _ID_BYTES = 8
 
 
 class SecretStore:
-    """The encrypted records by `ROLE/NAME`."""
+    """The leader's store of encrypted secrets, by `ROLE/NAME`."""
 
     def __init__(self, keys: ClusterKeys) -> None:
         self.keys = keys

@@ -1,4 +1,4 @@
-"""Which agents are much slower than the others. protocol/slowness.py has the rule."""
+"""Detects the agents that are much slower than the others."""
 
 from __future__ import annotations
 
@@ -9,12 +9,14 @@ from mesos_actor.protocol.slowness import find_slow
 
 
 class SlowHosts:
-    """The agents' reports of one duration. No time below `limit_us` is slow."""
+    """A detector of slow agents, which compares the agents' reports of one measured duration. No time below `limit_us`
+    is slow.
+    """
 
     def __init__(self, limit_us: int) -> None:
         self._limit_us = limit_us
         self.timings: dict[AgentId, Timings] = {}
-        """Of the connected agents that measure at present."""
+        """The reports of the connected agents that measure at present."""
         self.slow: dict[AgentId, int] = {}
         """Each slow agent -> since when."""
 
@@ -37,7 +39,9 @@ class SlowHosts:
 
 
 class HostSpeeds:
-    """How long the agents' writes take, and how late their timers are."""
+    """The leader's measurements of the agents' speed: how long their disk writes take, and how late their
+    timers are.
+    """
 
     def __init__(self) -> None:
         self.disks = SlowHosts(SLOW_SYNC_US)

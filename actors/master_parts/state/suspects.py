@@ -1,4 +1,5 @@
-"""Suspects: agents whose latest tasks all failed quickly, and the test of whether the host or the work is at fault.
+"""The records of suspects, the agents whose latest tasks all failed quickly, and the test of whether the host or the
+work is at fault.
 
 A failure alone says nothing about a host. The evidence is the contrast: the same framework's tasks succeed elsewhere.
 """
@@ -18,13 +19,15 @@ from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 QUICK_US = 30 * SECOND_US
-"""A task that fails later than this after its launch has had a working host."""
+"""The time after its launch within which a task's failure counts as quick. A task that fails later has had a working
+host.
+"""
 MAX_STREAK = 100
-"""Failures remembered for one agent."""
+"""The most quick failures that are remembered for one agent."""
 MAX_SAMPLED = 300
-"""Ended tasks, and live ones, of a framework that are looked at for successes."""
+"""The most ended tasks, and the most live ones, of a framework that are examined for successes."""
 MAX_CHANCE = 1e-6
-"""A host is blamed only if the failure rate elsewhere makes its streak less likely than this."""
+"""The significance level for blaming a host: the failure rate elsewhere must make its streak less likely than this."""
 _OWN_FAULTS = frozenset(
     {
         Reason.CONTAINER_LIMITATION,
@@ -37,7 +40,9 @@ _OWN_FAULTS = frozenset(
 
 
 class QuickFailure(NamedTuple):
-    """A task that failed quickly. The framework's entry stays useful after the framework's removal."""
+    """A record of a task that failed soon after its launch. The framework's entry stays useful after the framework's
+    removal.
+    """
 
     task: TaskEntry
     framework: FrameworkEntry
@@ -56,19 +61,21 @@ class Blame:
 
 @dataclass(slots=True)
 class Suspect:
-    """An agent's streak: its quick failures since the last task that worked there, oldest first."""
+    """An agent's failure streak: the tasks that have failed quickly since the last one that worked there,
+    oldest first.
+    """
 
     streak: deque[QuickFailure] = field(default_factory=deque)
     last_us: int = 0
     blames: dict[FrameworkId, Blame] = field(default_factory=dict)
-    """Includes those whose time is over, until a task works there."""
+    """The frameworks' findings against the host. Expired ones stay until a task works there."""
     periods: int = 0
     """How often the agent was withheld or quarantined in this streak; each period doubles the next."""
     until_us: int = 0
     """The end of its quarantine; 0: none."""
 
     def outlive_us(self) -> int:
-        """A task that runs for longer than this does not fail as the streak's tasks do."""
+        """Return the run time beyond which a task does not fail as the streak's tasks do."""
         return min(QUICK_US, SECOND_US + 3 * max((failure.duration_us for failure in self.streak), default=0))
 
     def has_independent_blames(self, team_of: Callable[[str], str]) -> bool:

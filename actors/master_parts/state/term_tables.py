@@ -1,4 +1,4 @@
-"""What all parts of a leader's term share: its constants, its tables, and the refusals that it sends."""
+"""The objects that all parts of a leader's term share: the term's constants, its tables, and the sender of refusals."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from mesos_actor.protocol.ownership import TRUSTED
 
 
 class Replies:
-    """Sends refusals, and tracks the last known leader."""
+    """A master's helper that sends refusals of requests, and tracks the last known leader."""
 
     def __init__(self) -> None:
         self.leader = Address("")
@@ -50,7 +50,7 @@ class Replies:
 
 
 class TermFacts(msgspec.Struct, frozen=True):
-    """The constants of one term."""
+    """The constants of one leader's term, such as its number, its master id and its start time."""
 
     number: Term
     cluster_id: ClusterId
@@ -65,7 +65,7 @@ class TermFacts(msgspec.Struct, frozen=True):
 
 
 class TermTables:
-    """The shared tables, initially empty."""
+    """The tables that all parts of the leader share in one term, initially empty."""
 
     def __init__(
         self,
@@ -101,7 +101,7 @@ class TermTables:
 
 
 class TermPart:
-    """The base of the leader's parts, with the shared tables as attributes."""
+    """The base class of the leader's parts, with the shared tables as attributes."""
 
     def __init__(self, tables: TermTables) -> None:
         self.settings = tables.settings

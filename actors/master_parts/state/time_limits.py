@@ -1,4 +1,4 @@
-"""The operator's default and maximum time limits, and what follows from them for a demand, an offer and a task.
+"""The rules that apply the operator's default and maximum time limits to a demand, an offer and a task.
 
 The rules, in which 0 means for ever:
 
@@ -39,11 +39,13 @@ from mesos_actor.protocol.validation.time_limits import (
 )
 
 MAX_COMPARED = 5_000
-"""After so many comparisons with hosts for one message, its verdicts are postponed to the next batch run."""
+"""The most comparisons with hosts for one message, after which its verdicts are postponed to the next batch run."""
 MIN_KEPT_COMPARISONS = 50
+"""The number of comparisons with hosts from which a result is worth caching."""
 MAX_KEPT = 10_000
-"""While verdicts are postponed, so many results are kept of those that took at least MIN_KEPT_COMPARISONS."""
+"""The most results that are cached while verdicts are postponed, of those that took at least MIN_KEPT_COMPARISONS."""
 POSTPONED = TimeVerdict(0, is_postponed=True)
+"""The verdict for a demand whose time limit has not been decided yet."""
 
 
 def _takes_default_idle_limit(task: Task) -> bool:
@@ -53,12 +55,12 @@ def _takes_default_idle_limit(task: Task) -> bool:
 
 
 class HostLimits(NamedTuple):
-    """What holds for the tasks of one framework and role on one host."""
+    """The time limits that apply to the tasks of one framework and role on one host."""
 
     strictest: TimeLimit
     default_ms: int
     declared_defaults_ms: dict[TaskSize, int]
-    """For the sizes that were declared without a limit."""
+    """The default time limits for the task sizes that were declared without a limit."""
     idle_ms: int
 
     def error(self, tasks: Iterable[Task]) -> str | None:
@@ -91,14 +93,16 @@ class HostLimits(NamedTuple):
 
 
 class _Count(NamedTuple):
-    """How many tasks of some needs the partitions could hold, with the hosts of that moment."""
+    """A cached count of the tasks with some needs that the partitions could hold, with the hosts of that moment."""
 
     fitting_counts: dict[str, int]
     hosts_version: int
 
 
 class TimeLimitTable:
-    """The limits of one term. `agents` is the master's table of them."""
+    """The leader's table of the default and maximum time limits of roles and partitions. `agents` is the master's table
+    of agents.
+    """
 
     def __init__(self, agents: Mapping[AgentId, AgentEntry], matching: MatchingHosts) -> None:
         self.roles: dict[str, TimeLimit] = {}
@@ -146,7 +150,9 @@ class TimeLimitTable:
                 self._hosts.setdefault(_membership_of(agent.info), []).append(agent)
 
     def binds(self, framework: FrameworkEntry) -> bool:
-        """Only the cluster's own services and actors are exempt. A label does not count, as anybody can set it."""
+        """Whether the time limits apply to the framework. Only the cluster's own services and actors are exempt. A
+        label does not count, as anybody can set it.
+        """
         if not (self.roles or self.partitions):
             return False
         return framework.job is None or framework.job.properties.runs_to_completion
@@ -157,7 +163,7 @@ class TimeLimitTable:
         return self.partitions.get(name) or TimeLimit("partition", name)
 
     def _of_roles(self, role: str) -> list[TimeLimit]:
-        """The nearest first."""
+        """The limits of the role and of the roles above it, the nearest first."""
         return [self.roles[name] for name in reversed(lineage(role)) if name in self.roles]
 
     def _strictest(self, role: str, partitions: Iterable[str]) -> TimeLimit:
@@ -272,7 +278,7 @@ class TimeLimitTable:
         return self.strictest_for(agent.info, role)
 
     def strictest_for(self, info: AgentInfo, role: str) -> TimeLimit:
-        """The same for a host that need not exist yet."""
+        """The limit whose maximum holds for the role's tasks on a host that need not exist yet."""
         return self._strictest(role, _partitions_in([_membership_of(info)]))
 
     def default_on(self, agent: AgentEntry, role: str) -> int:
@@ -280,13 +286,13 @@ class TimeLimitTable:
         return self.default_for(agent.info, role)
 
     def default_for(self, info: AgentInfo, role: str) -> int:
-        """The same for a host that need not exist yet."""
+        """The limit of an undeclared task on a host that need not exist yet."""
         return self._default_ms(role, _partitions_in([_membership_of(info)])[0])
 
     def on_host(
         self, framework: FrameworkEntry, role: Role, agent: AgentEntry, is_driver: bool = False
     ) -> HostLimits | None:
-        """None if no limits bind the framework."""
+        """Return the limits for the framework's tasks on this host; None if no limits bind the framework."""
         if not self.binds(framework):
             return None
 
@@ -302,7 +308,9 @@ class TimeLimitTable:
         return HostLimits(self.strictest_on(agent, role), default_ms, defaults_ms, 0 if is_driver else idle_ms)
 
     def mark_offer(self, framework: FrameworkEntry, offer: Offer) -> Offer:
-        """Add what may not run there. An offer that is made for one demand could be used for another."""
+        """Add to the offer which tasks may not run on its host. An offer that is made for one demand could be used for
+        another.
+        """
         limits = self.on_host(framework, offer.role, self._agents[offer.agent_id])
         if limits is None:
             return offer
@@ -360,6 +368,6 @@ def _membership_of(info: AgentInfo) -> str:
 
 
 def _partitions_in(memberships: Collection[str]) -> list[str]:
-    """The default one first, as for `sbatch`."""
+    """List the partitions, the default one first, as for `sbatch`."""
     names = {name for membership in memberships for name in (membership or DEFAULT_PARTITION).split(",")}
     return sorted(names, key=lambda name: (name != DEFAULT_PARTITION, name))

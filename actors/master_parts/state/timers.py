@@ -6,7 +6,9 @@ from mesos_actor.actors.actor import Context
 
 
 class Timers:
-    """Tracks which timers are set. A name's prefix, up to the colon, selects its handler (`composition.timer`)."""
+    """The set of the leader's named timers, which tracks which of them are armed. A name's prefix, up to the colon,
+    selects its handler (`composition.timer`).
+    """
 
     def __init__(self) -> None:
         #: name -> deadline

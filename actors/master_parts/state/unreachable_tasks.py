@@ -1,4 +1,4 @@
-"""The tasks that this leader has reported as unreachable without having an entry for them.
+"""A table of the tasks that this leader has reported as unreachable without having an entry for them.
 
 A leader that marks an agent unreachable remembers its tasks and resolves them when the agent returns. The next leader
 learns of such tasks only from frameworks' reconciliation requests. After replying UNREACHABLE it must also deliver
@@ -22,7 +22,9 @@ TaskKey = tuple[FrameworkId, TaskId]
 
 
 class UnreachableTasks:
-    """The awaited tasks, by agent. The caller must skip frameworks that have since been removed."""
+    """A table, by agent, of the tasks that were reported as unreachable and whose outcome is still awaited. The caller
+    must skip frameworks that have since been removed.
+    """
 
     def __init__(self) -> None:
         self._by_principal: dict[Principal, dict[tuple[AgentId, TaskKey], None]] = {}

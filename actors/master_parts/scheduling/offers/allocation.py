@@ -1,4 +1,4 @@
-"""The result of an allocation run, and the reason why a framework got nothing of a host."""
+"""The results of an allocation run: resources to offer, or the reason why a framework got nothing of a host."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 
 class Allocation(msgspec.Struct, frozen=True, gc=False):
-    """Offer `resources` of this agent to this framework in this role. `resources` keep the roles they are reserved
-    for (`*` when unreserved)."""
+    """The scheduler core's decision to offer `resources` of one agent to one framework in one role. `resources` keep
+    the roles they are reserved for (`*` when unreserved).
+    """
 
     framework_id: FrameworkId
     agent_id: AgentId
@@ -19,7 +20,7 @@ class Allocation(msgspec.Struct, frozen=True, gc=False):
 
 
 class Refusal(msgspec.Struct, frozen=True, gc=False):
-    """Why a framework was not offered an agent when it was last considered.
+    """The reason why a framework was not offered an agent when it was last considered.
 
     `reason`: `filtered` (it declined), `inactive-agent`, `too-small` (less than the smallest allocatable), `taken`
     (nothing free), `suppressed`, `inactive-framework`, `reserved` (free only for another role), `share` (another

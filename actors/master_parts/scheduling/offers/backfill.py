@@ -1,4 +1,5 @@
-"""Keeps the offers of one run from delaying the planned starts of the jobs that come before them.
+"""Backfill: keeps the offers of one allocation run from delaying the planned starts of the jobs that are ahead in the
+queue.
 
 A plan is made only when somebody behind the job could be offered anything, so a cluster that is simply full plans
 nothing. Once a plan has kept capacity from somebody, it is **firm**: its job goes first from then on. Otherwise the
@@ -24,20 +25,23 @@ from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
 MAX_WORK_PER_USER = 20_000
+"""The planning work for one user in one run, after which no further plan for that user begins."""
 MAX_WORK = 50_000
-"""After this much planning in one run, for one user or in all, no further plan begins."""
+"""The planning work for all users in one run, after which no further plan begins."""
 COSTLY_WORK = 2_000
+"""The work from which a search counts as costly, and so is not repeated at once."""
 REST_US = 50_000
-"""A search is not repeated for REST_US for each COSTLY_WORK that it took, which is about ten times its own time."""
+"""The pause before a search is repeated, for each COSTLY_WORK that it took: about ten times its own time."""
 GUESS_AGAIN_US = 300 * 1_000_000
-"""A plan that is not certain changes with time alone."""
+"""The interval at which a plan that is not certain is made again, since it changes with time alone."""
 MAX_FIRM_GUESS_US = 3_600 * 1_000_000
-"""A plan that is not certain is firm only while its start is expected within this time. Without time limits little can
-be backfilled, and firm plans would turn fair share into first come, first served."""
+"""The furthest time ahead at which an uncertain planned start can still be firm. Without time limits little can be
+backfilled, and firm plans would turn fair share into first come, first served.
+"""
 
 
 class Spare(msgspec.Struct, gc=False):
-    """What a job may have of a host without delaying a planned start."""
+    """The part of a host that a job may have without delaying a planned start."""
 
     bundle: Bundle
     capacity: FreeCapacity | None = None
@@ -49,7 +53,7 @@ def _may_be_firm(plan: PlannedStart, now_us: int) -> bool:
 
 
 def rest_us(work: int) -> int:
-    """Return how long the result of a search stands; 0 for a small search."""
+    """Return how long the result of a search is reused; 0 for a small search."""
     return work // COSTLY_WORK * REST_US
 
 
@@ -78,7 +82,9 @@ def beside(
 
 
 def _leaves_too_little(plan: PlannedStart, job: QueueEntry, host: Host) -> bool:
-    """A quick test that spares most calls of `beside` on a full cluster."""
+    """Whether the plan clearly leaves too little of the host for the job. This quick test saves most calls of `beside`
+    on a full cluster.
+    """
     capacity = plan.spare.get(host)
     if capacity is None or job.pending is None or not host.is_plain:
         return False
@@ -86,20 +92,20 @@ def _leaves_too_little(plan: PlannedStart, job: QueueEntry, host: Host) -> bool:
 
 
 class Backfill:
-    """The jobs that a run has passed over, and their plans."""
+    """The backfill state of one allocation run: the jobs that did not fit, and their planned starts."""
 
     def __init__(self, state: SchedulingState) -> None:
         self._state = state
         self.blocked: list[QueueEntry] = []
         """The jobs whose demand fits nowhere now, in order."""
         self._plans: dict[int, PlannedStart] = {}
-        """By position in `blocked`."""
+        """The planned starts, by position in `blocked`."""
         self._planned_count = 0
         self._in_the_way: dict[QueueEntry, None] = {}
         """The jobs whose plans have cut an offer in the present search."""
         self._planner: Planner | None = None
         self._are_hosts_read: bool | None = None
-        """None until a plan of this run has needed the hosts' tasks."""
+        """Whether the hosts' readings are fit for use; None until a plan of this run has needed the hosts' tasks."""
         self._work: defaultdict[str, int] = defaultdict(int)
 
     def cut(self, job: QueueEntry, host: Host, bundle: Bundle, ahead: int, taken: Vector) -> Spare | None:
@@ -142,7 +148,7 @@ class Backfill:
         return spare
 
     def end_search(self, *, is_served: bool) -> None:
-        """If the job has got nothing, the plans in its way become firm."""
+        """End the search for one job. If the job has got nothing, the plans in its way become firm."""
         if not is_served:
             self._state.firm |= self._in_the_way
         self._in_the_way.clear()

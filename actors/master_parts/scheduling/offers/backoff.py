@@ -24,6 +24,7 @@ from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.ids import FrameworkId, Principal
 
 FIRST_PAUSE_US = 5_000_000
+"""The first pause in the exponential back-off of frameworks that let offers expire."""
 MAX_PAUSE_US = 300_000_000
 """The longest pause between two turns of a principal's frameworks in doubt."""
 IDLE_TURN_US = 250_000
@@ -31,12 +32,15 @@ IDLE_TURN_US = 250_000
 FREE_RETURNS = 10
 """How often a framework may return everything and be offered it again without a pause."""
 FIRST_REST_US = 10_000
+"""The first pause for a framework that has returned its offers more than FREE_RETURNS times."""
 MAX_REST_US = 1_000_000
-"""The longest pause after that. (Mesos: until the next batch of offers, after 1 s)"""
+"""The longest pause for a framework that keeps returning its offers. (Mesos: until the next batch of offers,
+after 1 s)
+"""
 
 
 class Line(msgspec.Struct, eq=False):
-    """Frameworks in doubt that wait for their turn."""
+    """A queue of frameworks in offer back-off, which wait for their turn to get an offer."""
 
     #: last in, first out: the newest framework is the most likely to answer
     waiting: dict[FrameworkId, None] = {}
@@ -50,7 +54,7 @@ class Line(msgspec.Struct, eq=False):
 
 
 class PrincipalBackoff(msgspec.Struct, eq=False):
-    """The back-off state of one principal."""
+    """The offer back-off state of one principal's frameworks."""
 
     new: Line = msgspec.field(default_factory=Line)
     silent: Line = msgspec.field(default_factory=Line)
@@ -76,7 +80,7 @@ class PrincipalBackoff(msgspec.Struct, eq=False):
 
 
 class OfferBackoff:
-    """The back-off state of all frameworks; see the module docstring."""
+    """The back-off state of all frameworks that let offers expire or keep returning them unused."""
 
     def __init__(self) -> None:
         self._backoffs: dict[Principal, PrincipalBackoff] = {}

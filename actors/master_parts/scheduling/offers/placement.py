@@ -33,7 +33,7 @@ _FREE_VECTOR = attrgetter("free_vector")
 
 
 class HostAllocation(msgspec.Struct, gc=False):
-    """What a job gets on one host."""
+    """The resources that a job is to be offered on one host."""
 
     host: Host
     bundle: Bundle
@@ -70,8 +70,9 @@ def _zones_in_turns(hosts: Iterable[Host]) -> list[Host]:
 
 
 class Placer:
-    """Finds offers, and allocates nothing. `candidates` are the hosts that have changed since the last run. With
-    `only_borrowers`, it serves only the demands that borrow volumes."""
+    """A best-fit search for the hosts to offer to jobs with declared demand. It allocates nothing. `candidates` are the
+    hosts that have changed since the last run. With `only_borrowers`, it serves only the demands that borrow volumes.
+    """
 
     def __init__(
         self, state: SchedulingState, candidates: list[Host], backfill: Backfill, *, only_borrowers: bool = False
@@ -82,7 +83,9 @@ class Placer:
         self._backfill = backfill
         self._ephemeral = state.facts.ephemeral_hosts()
         self._untried: dict[tuple[str, bool], deque[Host]] = {}
-        """Free resources only shrink during a run, so a search continues where the last equal one has stopped."""
+        """The hosts that are left to try. Free resources only shrink during a run, so a search continues where the last
+        equal one has stopped.
+        """
         self._peers: dict[QueueEntry, list[Peers | None]] = {}
         self.work = 0
         """The jobs, hosts and constraints that were examined."""
@@ -133,7 +136,9 @@ class Placer:
         return self._peers[job]
 
     def _best_first(self, job: QueueEntry, pending: PendingDemand, hosts: Collection[Host]) -> list[Host]:
-        """Each sort keeps the order of the one before among equals, so the last counts most."""
+        """Sort the hosts, the best for the job first. Each sort keeps the order of the one before among equals, so the
+        last counts most.
+        """
         state = self._state
         ordered = state.matching.select(hosts, *(request.conditions for request in pending.requests))
         self.work += len(ordered) + (len(hosts) - len(ordered) + pending.constraint_count) // LOOKUPS_PER_WORK
@@ -184,7 +189,7 @@ class Placer:
         return []
 
     def _try_balanced(self, job: QueueEntry, pending: PendingDemand, hosts: Sequence[Host]) -> list[HostAllocation]:
-        """Deal the tasks out to the hosts like cards, if the gang asks for that."""
+        """Spread a gang's tasks over the hosts round-robin, if the gang asks for that."""
         demand, *others = pending.demands
         if others or not demand.balanced:
             return []
@@ -322,7 +327,9 @@ class Placer:
         return [self._state.kinds.vector(offered) for offered in self._state.facts.uncut_lasting_offers()]
 
     def _cut_to_tasks(self, pending: PendingDemand, bundle: Bundle, counts: list[int]) -> Bundle:
-        """The rest stays free, so the next job can be packed beside this one without waiting for its answer."""
+        """Cut an offer down to its tasks. The rest stays free, so the next job can be packed beside this one without
+        waiting for its answer.
+        """
         if pending.is_exclusive:
             return bundle
 

@@ -37,20 +37,23 @@ from mesos_actor.actors.master_parts.scheduling.state import SchedulingState, Wi
 from mesos_actor.protocol.resources.details import REVOCABLE
 
 WORK_PER_EVENT = 200
+"""The work budget of one user's searches in a run after an event. Thousands of different jobs that do not fit must not
+slow down every start. (Slurm: default_queue_depth)
+"""
 WORK_PER_BATCH = 20_000
+"""The work budget of one user's searches in a batch run."""
 WORK_PER_AGENT = 4
-"""How much one user's searches may examine in a run after an event, or in a batch run; and more for each agent.
-Thousands of different jobs that do not fit must not slow down every start. (Slurm: default_queue_depth)"""
+"""The work that each agent of the cluster adds to a user's budget in a run."""
 FULL_BUDGETS = 5
-"""All users together may examine as much as this many of them."""
+"""The work budget of all users together in one run, as a multiple of one user's."""
 DEEP_RUN_US = 1_000_000
-"""A batch run follows this long after a run that has not reached everybody."""
+"""The delay before a batch run follows a run that has not reached every job."""
 WORKERS_PATIENCE_US = 60_000_000
 """How long capacity is kept for a driver whose workers are not ready for it."""
 PARK_FROM_AGENTS = 8
-"""In a run with at least this many agents, jobs that can use none of them are removed from the order."""
+"""The fewest agents in a run for which jobs that can use none of them are removed from the order."""
 LARGE_RUN_AGENTS = 100
-"""A run with at least this many agents shuffles them only for a job that has declared no demand."""
+"""The number of agents from which a run shuffles them only for a job that has declared no demand."""
 Selection = Callable[[QueueEntry], bool] | None
 _UNRESERVED = frozenset("*")
 
@@ -96,7 +99,9 @@ def offer_cordoned_hosts(state: SchedulingState) -> list[Allocation]:
 
 
 def _offer_to_borrowers(state: SchedulingState, host: Host, jobs: list[QueueEntry]) -> list[Allocation]:
-    """The host is active for the time of this call, so that quotas count its free resources as available."""
+    """Offer a cordoned host to the jobs that borrow its volumes. The host is active for the time of this call, so that
+    quotas count its free resources as available.
+    """
     host.active = True
     state.mark_changed(host)
 
@@ -230,7 +235,7 @@ class _Run:
         self._served_priorities: set[tuple[Hashable, int]] = set()
         """The priority groups, each with a priority above which nothing fits."""
         self._blocked_ahead: dict[QueueEntry, int] = {}
-        """For a job without demand, how many had been passed over when its turn came."""
+        """For each job without demand, the number of jobs that had been passed over when its turn came."""
         self._may_park = len(candidates) >= PARK_FROM_AGENTS
         self._to_park: list[Node] = []
         self._parked: list[Node] = []
@@ -321,7 +326,9 @@ class _Run:
             state.wake_at(state.now_us + DEEP_RUN_US)
 
     def _park(self) -> None:
-        """Call this between two walks, because the order must not change during one."""
+        """Take the jobs that can use none of the agents out of the order. Call this between two walks, because the
+        order must not change during one.
+        """
         if self._may_park:
             for node in self._to_park:
                 self.state.tree.leave(node)

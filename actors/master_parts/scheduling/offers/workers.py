@@ -1,4 +1,4 @@
-"""A driver and its workers: frameworks of one user that start as one gang.
+"""Gang scheduling for a driver and its workers: frameworks of one user that start together.
 
 The driver declares the whole gang, so it waits, is planned and preempts like any other. The parts that it has declared
 `for_workers` are then offered to those, in the same run.
@@ -18,7 +18,9 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 
 def workers_of(state: SchedulingState, driver: QueueEntry) -> Iterator[QueueEntry]:
-    """Anybody can name a driver, so only the frameworks of its own user and role count."""
+    """Find the frameworks that are the driver's workers. Anybody can name a driver, so only the frameworks of its own
+    user and role count.
+    """
     for framework_id in state.workers.get(driver.framework_id, ()):
         workers = state.frameworks[framework_id].jobs.get(driver.role)
         if workers is not None and workers.user is driver.user:
@@ -26,7 +28,7 @@ def workers_of(state: SchedulingState, driver: QueueEntry) -> Iterator[QueueEntr
 
 
 def awaits_workers(state: SchedulingState, job: QueueEntry) -> bool:
-    """Whether it is a driver whose workers cannot take an offer, or still run for its last attempt."""
+    """Whether the job is a driver whose workers cannot take an offer, or still run for its last attempt."""
     if job.framework_id not in state.workers:
         return False
     return any(

@@ -1,1 +1,3 @@
-"""Chooses the running tasks that must end for a waiting job. The master does the killing (sharing/preemption.py)."""
+"""The package that chooses the running tasks to preempt for a waiting job. The master does the killing
+(sharing/preemption.py).
+"""

@@ -1,5 +1,4 @@
-"""A host as one plan for a preemption sees it: its free capacity, its possible victims, and what the plan has done
-there."""
+"""A preemption plan's view of one host: its free capacity, its possible victims, and the plan's choices there."""
 
 from __future__ import annotations
 
@@ -21,13 +20,13 @@ from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
 
 class VictimCandidate(NamedTuple):
-    """A possible victim."""
+    """A task or other holder of capacity that a preemption could end."""
 
     occupant: Occupant
     load: Load
     """The part of its load that the waiting job could use."""
     unreserved: Vector
-    """What it adds to its role's quota."""
+    """The resources that the victim adds to its role's quota consumption."""
     is_counted_on: bool = False
     """Whether a planned start relies on its end, so that its capacity is not spare."""
 
@@ -37,7 +36,7 @@ class VictimCandidate(NamedTuple):
 
 
 class Candidate(msgspec.Struct, eq=False):
-    """One host in a plan."""
+    """One host in a preemption plan, with its free capacity and its possible and chosen victims."""
 
     host: Host
     capacity: FreeCapacity
@@ -119,7 +118,9 @@ def _unreserved(state: SchedulingState, host: Host, occupant: Occupant) -> Vecto
 
 
 def _counts_on(snapshot: Snapshot, plan: PlannedStart, occupant: Occupant) -> bool:
-    """A plan counts on the ends of batches, but never on a service's capacity."""
+    """Whether a planned start relies on the occupant's end. A plan counts on the ends of batches, but never on a
+    service's capacity.
+    """
     if occupant.kind == "task":
         occupant = snapshot.state.facts.ending_with_driver(occupant)
     if occupant.is_preempted:
@@ -132,8 +133,9 @@ def _counts_on(snapshot: Snapshot, plan: PlannedStart, occupant: Occupant) -> bo
 
 
 def in_order_of_choice(state: SchedulingState, holdings: list[VictimCandidate]) -> list[VictimCandidate]:
-    """Offers come first, then the tasks that are ending, then the youngest. An executor takes all its tasks with it, so
-    executors come last."""
+    """Sort possible victims in the order in which they are chosen. Offers come first, then the tasks that are ending,
+    then the youngest. An executor takes all its tasks with it, so executors come last.
+    """
     offers = [holding for holding in holdings if holding.occupant.kind == "offer"]
     executors = [holding for holding in holdings if holding.occupant.kind == "executor"]
     tasks = [holding for holding in holdings if holding.occupant.kind in ("task", "kept")]
@@ -147,7 +149,9 @@ def in_order_of_choice(state: SchedulingState, holdings: list[VictimCandidate]) 
 
 
 def _lowest_priority_first(state: SchedulingState, holdings: list[VictimCandidate]) -> list[VictimCandidate]:
-    """Priorities only reorder the tasks of one group, so a high one does not shift the loss to another team."""
+    """Put the victims of lowest priority first. Priorities only reorder the tasks of one group, so a high one does not
+    shift the loss to another team.
+    """
     group_of = {job: state.priority_group(job) for job in {holding.job for holding in holdings}}
     groups: dict[Hashable, list[VictimCandidate]] = {}
     for holding in sorted(holdings, key=lambda holding: holding.job.preferences.priority)[::-1]:

@@ -1,4 +1,4 @@
-"""Plans which elastic tasks yield, by the rules in ../elastic.py. A plan changes nothing."""
+"""Plans which elastic tasks are preempted for a waiting job, by the rules in ../elastic.py. A plan changes nothing."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 
 
 class ElasticTasks:
-    """Knows which tasks may yield, for one pass."""
+    """A lookup of the elastic tasks, which may be preempted for fair share. It is valid for one pass."""
 
     def __init__(self, snapshot: Snapshot, min_age_us: int) -> None:
         self._state = snapshot.state
@@ -75,8 +75,9 @@ def _add_to_path(amounts: dict[Node, Vector], job: QueueEntry, vector: Vector) -
 
 
 class ElasticPlanner(VictimPlanner):
-    """Takes only elastic tasks: for a guarantee, a priority or a replacement at once, and otherwise after their minimum
-    age. With `is_for_replacements`, all needs are replacements of a service's instances."""
+    """A preemption planner that takes only elastic tasks: for a guarantee, a priority or a replacement at once, and
+    otherwise after their minimum age. With `is_for_replacements`, all needs are replacements of a service's instances.
+    """
 
     is_elastic = True
 
@@ -99,7 +100,7 @@ class ElasticPlanner(VictimPlanner):
         self._changes: dict[Node, Vector] = {}
         """What the victims, and the claims of other plans, will change in the holdings of roles, users and jobs."""
         self._shape = self._state.kinds.zero
-        """That of the task that is being placed."""
+        """The shape of the task that is being placed."""
 
     def _judge_for(self, shape: Vector) -> None:
         super()._judge_for(shape)
@@ -200,7 +201,7 @@ class ElasticPlanner(VictimPlanner):
         return candidate.is_unwanted and not candidate.victims and self._shortfall(candidate, request) is None
 
     def _rank(self, holder: QueueEntry) -> tuple[list[int], int]:
-        """The highest yields first."""
+        """Return the holder's rank as a victim: the highest yields first."""
         return [self._held_share(owner) for owner in owners_of(holder)], -holder.preferences.priority
 
     # -- who yields
@@ -208,7 +209,7 @@ class ElasticPlanner(VictimPlanner):
     def _next_victims(
         self, holdings: list[VictimCandidate], start: int, shortfall: Load, at_most: int
     ) -> tuple[list[VictimCandidate], int]:
-        """One at a time, since each changes the shares."""
+        """Choose the next victims, one at a time, since each changes the shares."""
         for index in range(start, len(holdings)):
             holding = holdings[index]
             if holding.load.relieves(shortfall) and self._is_affordable(holding) and self._must_yield(holding):
@@ -252,7 +253,7 @@ class ElasticPlanner(VictimPlanner):
         return next(pair for pair in zip(self._path, _path_of(holder), strict=False) if pair[0] is not pair[1])
 
     def _is_richer(self, holder: QueueEntry) -> bool:
-        """Rule 1."""
+        """Whether the holder's role or user has the larger share, and so must yield (rule 1)."""
         job = self._job
         nodes = self._parting_nodes(holder)
         if nodes is None:
@@ -268,7 +269,7 @@ class ElasticPlanner(VictimPlanner):
         return self._share(own, gain) < self._held_share(other)
 
     def _needs_rescue_from(self, holder: QueueEntry) -> bool:
-        """Rule 4."""
+        """Whether the holder must yield to rescue the job (rule 4)."""
         job = self._job
         is_gang = job.pending is not None and job.pending.is_gang
         if (any(self._planned) and not is_gang) or (job.is_elastic and job.holds):
@@ -310,7 +311,7 @@ class ElasticPlanner(VictimPlanner):
     # -- shares
 
     def _held_share(self, node: Node) -> int:
-        """Without offers, which may be of whole hosts and come back unused."""
+        """Return the node's share without offers, which may be of whole hosts and come back unused."""
         return self._share(node, map(neg, self._tasks.offered.get(node, self._state.kinds.zero)))
 
     def _share(self, node: Node, more: Iterable[int]) -> int:

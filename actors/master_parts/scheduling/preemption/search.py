@@ -1,4 +1,6 @@
-"""One pass over the waiting jobs: for whom to preempt, on which hosts, and with which of the two planners."""
+"""The search for preemptions: one pass over the waiting jobs, which decides for whom to preempt, on which hosts, and
+with which of the two planners.
+"""
 
 from __future__ import annotations
 
@@ -32,23 +34,28 @@ from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 
 WORK_PER_PASS = 5_000
-"""Demands, hosts and tasks that the plans of one pass examine."""
+"""The most demands, hosts and tasks that the preemption plans of one pass examine."""
 WORK_PER_GANG = 20_000
-"""By how much the plan for a gang may exceed that: it cannot be continued. More could outlast the election timeout."""
+"""The work by which the plan for a gang may exceed WORK_PER_PASS, since that plan cannot be continued. More could
+outlast the election timeout.
+"""
 MAX_PLANNED_TASKS = 500
-"""Waiting tasks in one plan; the next pass continues."""
+"""The most waiting tasks in one preemption plan; the next pass continues."""
 SPARE_CANDIDATES = 16
-"""Hosts with victims that a plan compares, beyond the number of its tasks."""
+"""The number of hosts with victims that a plan compares, beyond the number of its tasks."""
 MAX_JOBS_AHEAD = 100
-"""Of the jobs before a preempting one in its user's queue, so many are looked at for a planned start."""
+"""The most jobs ahead of a preempting job in its user's queue that are checked for a planned start."""
 
 Underway = Callable[[], Iterable[tuple[QueueEntry, Vector]]]
-"""Returns the changes of consumption that earlier preemptions will bring about: their claims, and negative ones for
-their victims."""
+"""A function that returns the changes of consumption that earlier preemptions will cause: their claims, and negative
+ones for their victims.
+"""
 
 
 class Cause(enum.Enum):
-    """Why tasks are preempted. A victim of lower priority in the job's own group may be among those of any cause."""
+    """The reasons for which tasks are preempted. A victim of lower priority in the job's own group may be among those
+    of any cause.
+    """
 
     GUARANTEE = enum.auto()
     PRIORITY = enum.auto()
@@ -58,7 +65,7 @@ class Cause(enum.Enum):
 
 
 class HostPlan(NamedTuple):
-    """What a preemption does on one host."""
+    """The part of a preemption plan for one host: the victims, and the load of the waiting tasks."""
 
     host: Host
     load: Load
@@ -67,7 +74,7 @@ class HostPlan(NamedTuple):
 
 
 class PreemptionPlan(msgspec.Struct):
-    """The hosts to claim for a job, and what must end there."""
+    """A plan for one preemption: the hosts to claim for a waiting job, and the victims that must end there."""
 
     job: QueueEntry
     cause: Cause
@@ -88,7 +95,9 @@ def _host_plans(candidates: Iterable[Candidate]) -> list[HostPlan]:
 
 
 class PreemptionSearch:
-    """Plans the preemptions of one pass. Carry out each plan before asking for the next."""
+    """A search that plans the preemptions of one pass over the waiting jobs. Carry out each plan before asking for the
+    next.
+    """
 
     def __init__(
         self, state: SchedulingState, now_us: int, rng: random.Random, min_age_us: int, underway: Underway
@@ -484,7 +493,7 @@ class PreemptionSearch:
         return self._lapsed[plan]
 
     def _plan_jobs_ahead(self, job: QueueEntry) -> list[PlannedStart]:
-        """Offers make no plans while nothing is free, so those for the earlier jobs of the queue are made here."""
+        """Plan the starts of the earlier jobs in the job's queue, since offers make no plans while nothing is free."""
         state = self._state
         queue = takewhile(lambda earlier: earlier is not job, state.tree.walk(job.user.queue))
         ahead = {state.waiting[earlier]: earlier for earlier in reversed(list(islice(queue, MAX_JOBS_AHEAD)))}

@@ -1,4 +1,5 @@
-"""Plans where a job's waiting tasks can go, and which tasks must end for that. A plan changes nothing.
+"""Victim selection for preemption: plans where a job's waiting tasks can go, and which running tasks must end for that.
+A plan changes nothing.
 
 A task may be preempted for one of two reasons, and neither can apply in both directions:
 
@@ -48,14 +49,15 @@ from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 from mesos_actor.protocol.resources.bundle import total as sum_of
 
 STREAK_PER_VICTIM = 4
-"""After each so many victims in a row, a plan tries one more at once. One at a time, thousands of small tasks would
-take longer than the election timeout."""
+"""The number of victims in a row after which a plan tries one more victim per step. One at a time, thousands of small
+tasks would take longer than the election timeout.
+"""
 Offered: TypeAlias = Callable[[str, int], int]
-"""Returns how much a role with a guarantee has in unanswered offers, of the kind with this index."""
+"""A function that returns how much a role with a guarantee has in unanswered offers, of the kind with a given index."""
 
 
 class Holder(NamedTuple):
-    """A job's offers, or all else that the job holds."""
+    """The owner of possible victims: a job, standing either for its offers or for all else that it holds."""
 
     job: QueueEntry
     is_offer: bool
@@ -73,7 +75,7 @@ def shares_quota(job: QueueEntry, other: QueueEntry) -> bool:
 
 
 class VictimPlanner:
-    """Makes one plan for one job, with no victim above `max_cost`."""
+    """A planner that chooses the victims of one preemption for one job, with no victim above `max_cost`."""
 
     is_elastic = False
     """Whether it takes only elastic tasks."""
@@ -238,7 +240,9 @@ class VictimPlanner:
         yield from ((candidate, True) for candidate in sorted(costs, key=costs.__getitem__))
 
     def _harm(self, victims: list[VictimCandidate]) -> tuple[int, int, int]:
-        """Lower is better: a low priority in the job's own group, few kills, and young tasks."""
+        """Rate the harm of ending these victims. Lower is better: a low priority in the job's own group, few kills, and
+        young tasks.
+        """
         state = self._state
         killed = [victim.occupant for victim in victims]
         killed = [occupant for occupant in killed if occupant.kind != "offer" and not occupant.is_ending]
@@ -382,7 +386,9 @@ class VictimPlanner:
         return needed
 
     def _move_to_leftover_capacity(self, candidates: Sequence[Candidate]) -> None:
-        """A large victim may leave capacity for tasks that the plan had put elsewhere before, at the cost of others."""
+        """Move planned tasks into capacity that the victims leave over. A large victim may leave capacity for tasks
+        that the plan had put elsewhere before, at the cost of others.
+        """
         used = [candidate for candidate in candidates if candidate.victims and candidate.host.is_plain]
         targets = [candidate for candidate in used if self._has_leftover_capacity(candidate, candidate.tasks[-1])]
         for source in (candidate for candidate in used if candidate not in targets):
@@ -396,13 +402,17 @@ class VictimPlanner:
                 source.claimed = reduce(add, map(source.load_of, source.tasks), Load(self._state.kinds.zero))
 
     def _has_leftover_capacity(self, candidate: Candidate, request: ResourceRequest) -> bool:
-        """A request that the host has a task of already is known to meet the host's conditions."""
+        """Whether one more task fits on the host without a further victim. A request that the host has a task of
+        already is known to meet the host's conditions.
+        """
         if request.relations or request not in candidate.tasks or not self._could_hold(candidate, request):
             return False
         return bool(fit(request, candidate.host.spec, candidate.allowed() - candidate.claimed))
 
     def _spare_needless_victims(self, candidates: Sequence[Candidate]) -> None:
-        """The victims for a later task may have freed capacity for an earlier one too."""
+        """Put back the victims that the finished plan does not need. The victims for a later task may have freed
+        capacity for an earlier one too.
+        """
         for candidate in candidates:
             needed = []
             for victim in candidate.victims:
@@ -516,7 +526,9 @@ class VictimPlanner:
         return all(self._is_above_guarantee(outer, by_use=by_use) for outer in separate)
 
     def _yields_to_priority(self, holder: QueueEntry) -> bool:
-        """Anybody can choose a priority, so a priority ends only what the job's owner could also end by hand."""
+        """Whether the holder's tasks may be preempted for the job's priority. Anybody can choose a priority, so a
+        priority ends only what the job's owner could also end by hand.
+        """
         if not self._state.outranks(self._job, holder):
             return False
 
@@ -542,5 +554,5 @@ class VictimPlanner:
 
 
 def _what_lacks(shortfall: Load) -> tuple[object, ...]:
-    """Equal for two shortfalls that the same victims would relieve."""
+    """Return a key that is equal for two shortfalls that the same victims would relieve."""
     return (*map(bool, shortfall.vector), shortfall.ports, bool(shortfall.port_count), bool(shortfall.slots))

@@ -18,20 +18,20 @@ from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.validation.time_limits import FREE_GRACE_MS
 
 UNLIMITED_BATCH_US = 24 * 3600 * 1_000_000
-"""How long a batch's task without a time limit is taken to run."""
+"""The run time that is assumed for a batch's task without a time limit."""
 
 
 class Preferences(msgspec.Struct, frozen=True):
-    """Whose a framework is, and how it takes its turns."""
+    """A framework's owner and scheduling options, such as its priority and whether it waits in its user's job queue."""
 
     principal: str = ""
     priority: int = 0
     nice: int = 0
     takes_revocable: bool = False
     is_queued: bool = False
-    """Whether it waits in its user's job queue. Any other framework shares with that queue by DRF."""
+    """Whether the framework waits in its user's job queue. Any other framework shares with that queue by DRF."""
     always_declares: bool = False
-    """Whether it is of a kind that declares its demand, and so needs no offer before."""
+    """Whether the framework is of a kind that declares its demand, and so needs no offer before."""
     is_service: bool = False
     is_on_every_host: bool = False
     port_owner: str = ""
@@ -69,7 +69,7 @@ def _signature(demands: Sequence[Demand], preferences: Preferences) -> str:
 
 
 class PendingDemand:
-    """The demand of one framework in one role."""
+    """The declared tasks of one framework in one role, with counts of those that still need an offer."""
 
     def __init__(
         self, demands: Sequence[Demand], kinds: Kinds, preferences: Preferences, matching: MatchingHosts
@@ -87,7 +87,9 @@ class PendingDemand:
 
         limits_ms = [_longest_stay_ms(demand) for demand in self.demands]
         self.time_limit_us = max(limits_ms, default=0) * 1_000 if all(limits_ms) else 0
-        """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
+        """The longest time limit of its tasks, because the framework may use an offer for any of them. 0: one has no
+        limit.
+        """
         self.use_preferences(preferences)
 
         self.conditions = tuple(dict.fromkeys(rule for request in self._requests for rule in request.conditions))
@@ -109,7 +111,7 @@ class PendingDemand:
         """Make the requests for a job with these preferences, and for the present kinds of resources."""
         self._preferences = preferences
         self.signature = _signature(self.demands, preferences)
-        """Equal for demands that fit in the same places."""
+        """A key that is equal for demands that fit in the same places."""
 
         # A service moves when its host is drained, and other frameworks find the maintenance in their offers.
         stay_us = self.time_limit_us
@@ -131,7 +133,7 @@ class PendingDemand:
 
     @property
     def requests(self) -> list[ResourceRequest]:
-        """One for each of `demands`."""
+        """The resource request of each of `demands`."""
         if len(self._kinds.zero) != self._kind_count:
             self.use_preferences(self._preferences)
         return self._requests

@@ -15,16 +15,20 @@ from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.resources.bundle import Resources
 
 MAX_FILTERS_PER_FRAMEWORK = 200_000
-"""Twice the master's limit on agents. Beyond it the framework's oldest filter is dropped, so that offer returns."""
+"""The most offer filters of one framework: twice the master's limit on agents. Beyond it the framework's oldest filter
+is dropped, so that offer returns.
+"""
 MAX_FILTERS_PER_AGENT = 4
-"""Limit per framework, role and agent; beyond it the oldest filter is dropped."""
+"""The most offer filters per framework, role and agent; beyond it the oldest filter is dropped."""
 
 _SLACK = 64
-"""A queue is swept when its dropped filters outnumber the live ones by more than this."""
+"""The margin by which dropped filters may outnumber the live ones before a queue is swept."""
 
 
 class FilterBook:
-    """Every live filter: by job and agent (in `QueueEntry.filters`), by age for each framework, and by expiry."""
+    """An index of all live offer filters: by job and agent (in `QueueEntry.filters`), by age for each framework, and by
+    expiry.
+    """
 
     def __init__(self, max_per_framework: int = MAX_FILTERS_PER_FRAMEWORK) -> None:
         self._max_per_framework = max_per_framework

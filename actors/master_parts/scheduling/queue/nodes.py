@@ -14,6 +14,7 @@ from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, id_number
 from mesos_actor.protocol.resources.bundle import Resources
 
 DEFAULT_WEIGHT_MILLI = 1_000
+"""The fair-share weight of a node without a configured weight, in thousandths."""
 
 SortKey: TypeAlias = "tuple[int, int, str, Node]"
 """(weighted share, times chosen, name, node): how siblings are sorted. Names differ, so nodes are never compared.
@@ -21,7 +22,7 @@ In a job queue the first two are the negative priority and the nice value."""
 
 
 class Node:
-    """A tree node, which competes with its siblings for resources."""
+    """A node of the fair-share tree, which competes with its siblings for resources."""
 
     __slots__ = ("amounts", "name", "parent", "past", "picks", "sort_key", "weight_milli")
 
@@ -33,14 +34,14 @@ class Node:
         self.past = 0
         """The past use of a role or a user, in the unit of the tree's shares."""
         self.picks = 0
-        """How often it was chosen."""
+        """How often the node was chosen for an offer."""
         self.weight_milli = DEFAULT_WEIGHT_MILLI
         self.sort_key: SortKey | None = None
         """Its entry in `parent.order`; None while no job below it can receive offers."""
 
 
 class InnerNode(Node):
-    """An inner node. `order` lists its live children in allocation order."""
+    """A node of the fair-share tree that has children. `order` lists its live children in allocation order."""
 
     __slots__ = ("order",)
 
@@ -50,7 +51,9 @@ class InnerNode(Node):
 
 
 class RoleNode(InnerNode):
-    """A role. `own` is the parent of its users: the role itself, or its virtual leaf if it has child roles."""
+    """A role's node in the fair-share tree. `own` is the parent of its users: the role itself, or its virtual leaf if
+    it has child roles.
+    """
 
     __slots__ = ("children", "jobs", "own", "path", "users")
 
@@ -64,7 +67,8 @@ class RoleNode(InnerNode):
 
 
 class UserNode(InnerNode):
-    """A principal in one role, and in the roles below it that have no share of their own.
+    """A user's node in the fair-share tree: a principal in one role, and in the roles below it that have no share of
+    their own.
 
     Its children are its job queue and its other frameworks.
     """
@@ -80,7 +84,9 @@ class UserNode(InnerNode):
 
 
 class JobQueue(InnerNode):
-    """One user's batches in one role. What each of them holds does not change their order."""
+    """The queue of one user's batches in one role, as a node of the fair-share tree. What each batch holds does not
+    change their order.
+    """
 
     __slots__ = ("advanced_us", "rescued_us", "signatures")
 
@@ -102,10 +108,10 @@ class JobQueue(InnerNode):
 
 
 class Waiting(msgspec.Struct, frozen=True):
-    """How a job with unmet demand is counted."""
+    """The keys under which the scheduler core counts a waiting job: its signature, its priority and its queue."""
 
     signature: str
-    """Equal for jobs that need the same, so that one failed search stands for them all."""
+    """A key that is equal for jobs with the same needs, so that one failed search stands for them all."""
     priority: int
     queue: JobQueue | None
 
@@ -116,7 +122,7 @@ def name_by_age(framework_id: FrameworkId) -> str:
 
 
 class QueueEntry(Node):
-    """A framework in one of its roles."""
+    """A leaf of the fair-share tree: a framework in one of its roles, which the scheduler core calls a job."""
 
     __slots__ = (
         "accepts",
@@ -170,12 +176,15 @@ class QueueEntry(Node):
         self.fits_beside_workers = False
         """Whether it is a driver whose next attempt has found capacity while the workers of its last one still run."""
         self.has_driver = False
-        """Whether the driver of its preferences runs."""
+        """Whether the driver that the job's preferences name is running."""
         self.is_elastic = False
+        """Whether the job is preemptible and has its minimum (elastic.py)."""
         self.borrows_guarantees = False
-        """Whether it is preemptible and has its minimum, and whether it may use idle guarantees now (elastic.py)."""
+        """Whether the job may use idle guarantees now (elastic.py)."""
         self.foothold: Vector = ()
-        """What it has taken from elastic work beyond its share. Elastic work cannot take that back (elastic.py)."""
+        """The capacity that the job has taken from elastic work beyond its share. Elastic work cannot take that back
+        (elastic.py).
+        """
         self.refused_hosts: dict[AgentId, None] = {}
         """The hosts that it has declined after a preemption for its present demand. None of them is emptied again."""
         self.waits_since_us = 0
@@ -183,14 +192,14 @@ class QueueEntry(Node):
         self.is_unplaceable = False
         """Whether the last attempt to plan its start found that no waiting would help."""
         self.rests_until_us = 0
-        """Until then, a costly search for its gang is not repeated."""
+        """The time before which a costly search for the job's gang is not repeated."""
         self.searched_hosts: dict[int, int] = {}
         """For each cost of victims, how far an unfinished search for such victims has come among the hosts."""
         self.all_filtered_at = -1
         """The value of `SchedulingState.growth` when filters blocked every agent; valid until `growth` changes."""
 
     def signature_of(self, pending: PendingDemand) -> str:
-        """Equal for waiting batches that need the same and are under the same limits."""
+        """Return a key that is equal for waiting batches that have the same needs and are under the same limits."""
         if self.account is not None and self.account.allowances:
             return f"{pending.signature} {self.preferences.principal}"
         return pending.signature
@@ -201,7 +210,9 @@ class QueueEntry(Node):
 
 
 class Filter(msgspec.Struct, eq=False):
-    """The resources that a job declined on an agent."""
+    """An offer filter: the resources that a job declined on an agent, and that are not offered to it again
+    for a time.
+    """
 
     job: QueueEntry
     agent: AgentId
@@ -221,7 +232,7 @@ class Filter(msgspec.Struct, eq=False):
 
 
 class FrameworkState(msgspec.Struct, eq=False):
-    """The state of a framework, or of an unknown framework that holds resources."""
+    """The scheduler core's state of one framework, which may be an unknown one that holds resources."""
 
     outstanding: Vector
     """Resources in its unanswered offers; tracked only if such offers are limited."""

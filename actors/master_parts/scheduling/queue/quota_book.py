@@ -22,13 +22,15 @@ from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.validation.quotas import lineage
 
 UNLIMITED = 1 << 62
-"""More than any cluster has."""
+"""The amount that stands for no quota limit: more than any cluster has."""
 
 Charges: TypeAlias = "tuple[tuple[QuotaAccount, Vector], ...]"
 
 
 class Meter:
-    """One scalar kind in one account. All amounts are thousandths."""
+    """The quota counter of one scalar resource in one account: its consumption, guarantee and limit. All amounts are
+    thousandths.
+    """
 
     __slots__ = ("below", "chain", "guarantee", "limit", "load", "parent", "reclaimable", "resource_index")
 
@@ -41,7 +43,9 @@ class Meter:
         self.guarantee = guarantee
         self.limit = limit
         self.reclaimable = 0
-        """Of the cluster: what elastic work would give back for guarantees. It is included in `limit`."""
+        """In the cluster's meter, the amount that elastic work would give back for guarantees. It is included in
+        `limit`.
+        """
         self.below = 0
         """The sum of its children's headroom."""
         self.load = 0
@@ -68,7 +72,7 @@ class Meter:
 
     @property
     def headroom(self) -> int:
-        """What is kept free for it and for the roles below it."""
+        """The amount that is kept free for the guarantees of the meter's role and of the roles below it."""
         return max(self.guarantee, self.load) - self.consumed
 
     def add(self, amount: int, headroom: int = 0) -> bool:
@@ -108,14 +112,16 @@ class Meter:
 
 
 class QuotaAccount:
-    """The meters of a role that has a quota, or of the cluster. Roles without a quota use their nearest ancestor's."""
+    """The quota account of a role that has a quota, or of the cluster, with one meter for each resource. Roles without
+    a quota use their nearest ancestor's.
+    """
 
     __slots__ = ("allowances", "chain", "guaranteed", "meters", "role")
 
     def __init__(self, quota: Quota, parent: QuotaAccount | None, indexes: Mapping[str, int], is_paused: bool) -> None:
         self.role = quota.role
         self.allowances: tuple[QuotaAccount, ...] = ()
-        """Only a UserAccount has any."""
+        """The accounts of the limits for each user. Only a UserAccount has any."""
         self.chain: tuple[QuotaAccount, ...] = (self,) if parent is None else (*parent.chain, self)
         """The accounts from the root to this one."""
         limits = dict.fromkeys(quota.limits, 0) if is_paused else quota.limits
@@ -124,7 +130,7 @@ class QuotaAccount:
             Meter(resource_index, outer, quota.guarantees.get(name, 0), limits.get(name, UNLIMITED))
             for outer, (name, resource_index) in zip(above, indexes.items(), strict=True)
         )
-        """One for each kind that any quota names."""
+        """One meter for each kind that any quota names."""
         self.guaranteed = tuple(meter for meter in self.meters if meter.guarantee)
 
     def copy(self, parent: QuotaAccount | None) -> QuotaAccount:
@@ -145,7 +151,9 @@ class QuotaAccount:
 
     @contextmanager
     def counting_as_reclaimable(self) -> Iterator[None]:
-        """The charges in this block are of elastic work, and so leave the others' capacity in the cluster as it is."""
+        """Count the charges in this block as elastic work, which leaves the others' capacity in the cluster
+        as it is.
+        """
         meters = self.chain[0].meters
         loads = [meter.load for meter in meters]
         yield
@@ -221,7 +229,9 @@ class QuotaAccount:
         return [meter for account in (*self.chain, *self.allowances) for meter in account.meters]
 
     def is_owed(self) -> bool:
-        """Whether it is below its guarantee in every guaranteed kind, apart from what is kept for its children."""
+        """Whether the role is below its guarantee in every guaranteed kind, apart from what is kept for its
+        children.
+        """
         for meter in self.guaranteed:
             if meter.load >= meter.guarantee:
                 return False
@@ -229,7 +239,7 @@ class QuotaAccount:
 
 
 class UserAccount(QuotaAccount):
-    """A role's account as one user sees it: the role's own meters, and the user's allowances."""
+    """A role's quota account as one user sees it: the role's own meters, and the user's allowances."""
 
     __slots__ = ()
 
@@ -258,7 +268,8 @@ class UserAccount(QuotaAccount):
 
 
 class QuotaBook:
-    """The accounts of all roles with a quota. It starts without any consumption, and is replaced when quotas change.
+    """The table of the quota accounts of all roles that have a quota. It starts without any consumption, and is
+    replaced when quotas change.
 
     With `is_paused`, every limit is 0.
     """

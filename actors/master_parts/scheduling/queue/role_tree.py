@@ -1,4 +1,5 @@
-"""The allocation order: a tree of roles, their users, and each user's frameworks.
+"""The allocation order by hierarchical dominant resource fairness (DRF): a tree of roles, their users, and each user's
+frameworks.
 
 A node's share is the maximum, over the scalar kinds, of its allocation divided by the cluster total. It includes all
 below the node, and unanswered offers. To that, roles and users add their past use (usage.py). Siblings are ordered by
@@ -43,11 +44,15 @@ from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector
 from mesos_actor.protocol.ids import FrameworkId, Role
 
 WEIGHT_SHIFT = 64
+"""The number of extra bits in a share, which make its division by a weight exact."""
 MILLIONTHS = 1_000_000
+"""The whole cluster, in the unit in which shares are reported."""
 
 
 class RoleTree:
-    """The role tree. The scheduler core sets `totals`; after they change, call `refresh` before reading the order."""
+    """The tree that orders roles, users and jobs by hierarchical dominant resource fairness (DRF). The scheduler core
+    sets `totals`; after they change, call `refresh` before reading the order.
+    """
 
     def __init__(self, kinds: Kinds) -> None:
         self._kinds = kinds
@@ -64,7 +69,7 @@ class RoleTree:
         """The share that represents 100% of a kind."""
         self.usage = PastUse()
         self._changed_users: dict[UserNode, None] = {}
-        """Those who are new, or whose holdings have changed, since the last `record_use`."""
+        """The users who are new, or whose holdings have changed, since the last `record_use`."""
 
     # -- order
 
@@ -183,7 +188,7 @@ class RoleTree:
             yield from role.users.values()
 
     def mark_all_users(self) -> None:
-        """Let the next `record_use` visit everybody."""
+        """Make the next `record_use` visit every user."""
         self._changed_users.update(dict.fromkeys(self.users()))
 
     def record_use(self, now_us: int) -> None:
@@ -385,7 +390,7 @@ class RoleTree:
         return share if node.weight_milli == DEFAULT_WEIGHT_MILLI else share * DEFAULT_WEIGHT_MILLI // node.weight_milli
 
     def present_share(self, node: Node, amounts: Iterable[int]) -> int:
-        """Like `key_of`, without the past."""
+        """The node's weighted share if it held `amounts`, without its past use."""
         share: int = max(map(mul, amounts, self._factors))
         return share * DEFAULT_WEIGHT_MILLI // node.weight_milli
 

@@ -8,7 +8,9 @@ from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
 
 class TrialQuotas:
-    """Copies each account at its first use. The real accounts must not change while the copies are in use."""
+    """Scratch copies of the quota accounts for one plan, each made at its first use. The real accounts must not change
+    while the copies are in use.
+    """
 
     def __init__(self, zero: Vector) -> None:
         self._zero = zero

@@ -13,27 +13,32 @@ from typing import TypeAlias
 import msgspec
 
 UsageKey: TypeAlias = tuple[str, str]
-"""A role and a principal. Without a principal: the role with all below it, or as `ROLE/.` only its own users."""
+"""The key of a past use: a role and a principal. Without a principal: the role with all below it, or as `ROLE/.` only
+its own users.
+"""
 
 MAX_AVERAGES = 20_000
-"""Beyond this many of those who hold nothing, the smallest averages are forgotten."""
+"""The most averages that are kept for roles and users that hold nothing; the smallest are forgotten."""
 NEGLIGIBLE = 1e-12
+"""The past use up to which an average counts as zero."""
 
 
 class _Average(msgspec.Struct, gc=False):
     value: float
     since_us: int
-    """When it had that value."""
+    """When the average had the stored `value`."""
     share: float = 0
     """What has been held since then."""
 
 
 class PastUse:
-    """The averages. Each is computed when it is read, so time alone costs nothing."""
+    """The exponentially decaying averages of each role's and user's share of the cluster. Each is computed when it is
+    read, so time alone costs nothing.
+    """
 
     def __init__(self) -> None:
         self.half_life_us = 0
-        """0: nothing is remembered."""
+        """The half-life of past use; 0: nothing is remembered."""
         self.is_restored = False
         """Whether `restore` has brought averages that the allocation order does not reflect yet."""
         self._averages: dict[UsageKey, _Average] = {}
@@ -68,7 +73,7 @@ class PastUse:
         self.is_restored = True
 
     def prune(self, now_us: int) -> None:
-        """Keep to MAX_AVERAGES."""
+        """Forget the smallest averages beyond MAX_AVERAGES."""
         if len(self._averages) <= MAX_AVERAGES:
             return
 

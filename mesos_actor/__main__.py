@@ -1,4 +1,4 @@
-"""`python -m mesos_actor` is `mesos-actor`."""
+"""The entry point for `python -m mesos_actor`, which runs the command `mesos-actor`."""
 
 from mesos_actor.apps.cli import main
 

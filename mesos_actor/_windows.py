@@ -1,4 +1,6 @@
-"""On Windows, importing the package and its pytest plugin is harmless, and every use says where to go instead."""
+"""A guard for Windows, which is not supported. Importing the package and its pytest plugin is harmless there, and every
+use says where to go instead.
+"""
 
 import sys
 from pathlib import Path

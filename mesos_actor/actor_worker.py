@@ -1,5 +1,6 @@
-"""`python -m mesos_actor.actor_worker` runs a worker of users' actors. Do not rename this module: masters of other
-releases use its name in the commands that agents run."""
+"""The entry point of a worker process for users' actors: `python -m mesos_actor.actor_worker`. Do not rename this
+module: masters of other releases use its name in the commands that agents run.
+"""
 
 from mesos_actor.features.calls.shell.bootstrap import enter
 

@@ -1,5 +1,6 @@
-"""`python -m mesos_actor.call_worker` runs a worker of `ClusterExecutor`. Do not rename this module: clients of other
-releases use its name in the commands that agents run."""
+"""The entry point of a worker process of `ClusterExecutor`: `python -m mesos_actor.call_worker`. Do not rename this
+module: clients of other releases use its name in the commands that agents run.
+"""
 
 from mesos_actor.features.calls.shell.bootstrap import enter
 

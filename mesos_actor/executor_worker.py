@@ -1,5 +1,6 @@
-"""`python -m mesos_actor.executor_worker` runs a `PythonExecutor`. Do not rename this module: schedulers of other
-releases use its name in the commands that agents run."""
+"""The entry point that runs a `PythonExecutor`: `python -m mesos_actor.executor_worker`. Do not rename this module:
+schedulers of other releases use its name in the commands that agents run.
+"""
 
 from mesos_actor.features.calls.shell.bootstrap import enter
 

@@ -1,11 +1,12 @@
-"""`python -m mesos_actor.slurm COMMAND...` runs one of Slurm's commands, or a step's part on a node. Do not rename
-this module or its functions: installed commands and other hosts use their names."""
+"""The entry point of the Slurm commands. `python -m mesos_actor.slurm COMMAND...` runs one of them, or a step's part on
+a node. Do not rename this module or its functions: installed commands and other hosts use their names.
+"""
 
 import sys
 
 
 def hand_over() -> None:
-    """Let the resident run the command, and exit. Returns if there is none. Works without `site`."""
+    """Let the resident background process run the command, and exit. Returns if there is none. Works without `site`."""
     from mesos_actor.apps.resident import front
 
     front.hand_over("slurm")

@@ -1,5 +1,6 @@
-"""`python -m mesos_actor.slurm_node` is the first process of a Slurm job on a node. Do not rename this module:
-submitted jobs use its name."""
+"""The entry point of a Slurm job's first process on a node: `python -m mesos_actor.slurm_node`. Do not rename this
+module: submitted jobs use its name.
+"""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""The public names for tests: a cluster in one thread, on virtual time, with faults as data.
+"""The public API for tests: a simulated cluster in one thread, on virtual time, with faults as data.
 
     from mesos_actor.testing import cluster
 
@@ -57,7 +57,9 @@ _LATER = {
         ("SIM_SETTINGS", "ClusterMachine", "fault_plans", "workloads"), "mesos_actor.simulation.runs.strategies"
     ),
 }
-"""Loaded on first use: `LocalCluster` needs ZeroMQ, `SimProgram` users' actors, and the strategies hypothesis."""
+"""The names that are imported on first use: `LocalCluster` needs ZeroMQ, `SimProgram` users' actors, and the strategies
+hypothesis.
+"""
 
 
 def __getattr__(name: str) -> Any:

@@ -1,5 +1,6 @@
-"""`python -m mesos_actor.with_packages COMMAND...` runs a task that has `packages`. Do not rename this module: masters
-of other releases use its name in the commands that agents run."""
+"""The entry point that runs a task with Python `packages`: `python -m mesos_actor.with_packages COMMAND...`. Do not
+rename this module: masters of other releases use its name in the commands that agents run.
+"""
 
 import os
 import sys

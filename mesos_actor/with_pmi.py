@@ -1,4 +1,6 @@
-"""`python with_pmi.py FILE ARGV...` runs a rank of a gang, with PMI on offer. Agents start this by its path."""
+"""A wrapper script that runs one rank of a gang and offers it PMI, the interface by which MPI processes start. Agents
+start it by its path: `python with_pmi.py FILE ARGV...`.
+"""
 
 import sys
 

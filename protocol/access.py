@@ -49,15 +49,21 @@ REQUEST_RIGHTS = {
 }
 """Class name of a request of `Sender.OPERATOR` -> the right that it needs. A request that is not listed needs `all`."""
 GROUP_PREFIX = "@"
+"""The prefix that marks a name in the access table as a group's."""
 AGENT_USER = ":agent"
-"""In a rule's users: the user of the agent's own process. No Unix user can have this name."""
+"""The entry in an access rule's users that stands for the user of the agent's own process. No Unix user can have this
+name.
+"""
 OWN_USER = ":own"
-"""In a rule's users: for each principal, the Unix user of the same name, if that is a person's account."""
+"""The entry in an access rule's users that stands for the Unix user with each principal's own name, if that is a
+person's account.
+"""
 DEFAULT_ROLE = "*"
+"""The shared role, which belongs to no team."""
 
 
 class Grant(NamedTuple):
-    """The sum of the rules that apply to one principal."""
+    """The Unix users, roles and rights that one principal has from all access rules together."""
 
     users: tuple[str, ...] = ()
     roles: tuple[str, ...] = ()
@@ -65,10 +71,11 @@ class Grant(NamedTuple):
 
 
 NOTHING = Grant()
+"""The grant of a principal to which no rule applies: no users, roles or rights."""
 
 
 class Access:
-    """Answers questions about the current table. `load` replaces the table, so parts may keep this object."""
+    """The permission checks for the current access table. `load` replaces the table, so parts may keep this object."""
 
     def __init__(self, table: AccessTable = AccessTable()) -> None:  # noqa: B008 - frozen
         self.load(table)
@@ -78,7 +85,7 @@ class Access:
         self.table = table
         self.enforced = table.enforced
         self.digest = hashlib.blake2b(msgspec.msgpack.encode(table), digest_size=8).hexdigest() if self.enforced else ""
-        """Identifies the table; empty if it is not enforced."""
+        """A hash that identifies the access table; empty if the table is not enforced."""
         self.agent_table = table if self.enforced else AccessTable()
         """The table as agents get it."""
         rules: dict[str, list[AccessRule]] = {}
@@ -112,7 +119,7 @@ class Access:
         return self._members.get(self.team_of(principal)) or (Principal(principal),)
 
     def holder_text(self, principal: str) -> str:
-        """Who has reached a limit for each principal, as the subject of a sentence."""
+        """Name the principal or team that has reached a per-principal limit, as the subject of a sentence."""
         return f"User '{principal}'" + (" with the team" if len(self.teammates(principal)) > 1 else "")
 
     def refusal_text(self, principal: str, info: FrameworkInfo, *rights: str) -> str:
@@ -127,7 +134,9 @@ class Access:
         )
 
     def is_full_for(self, principal: str, count: int, limit: int, principals: Iterable[str]) -> bool:
-        """`fair_bounds.is_full_for`, with the entries of all principals of one `team_of` counted together."""
+        """Whether a shared table refuses another entry of `principal`, by `fair_bounds.is_full_for`. The entries of one
+        team count together.
+        """
         return is_full_for(self.team_of(principal), count, limit, map(self.team_of, principals))
 
     def grant(self, principal: str) -> Grant:
@@ -250,7 +259,9 @@ class Access:
         return self._is_in_team(principal, framework) or self.may(principal, "exec", framework)
 
     def may_read_sandboxes(self, principal: str, framework: FrameworkInfo) -> bool:
-        """Like `may_read`, but an owner that has lost a role may not: sandboxes hold the role's data and secrets."""
+        """Whether `principal` may read a job's sandboxes. The rule is that of `may_read`, but an owner that has lost a
+        role may not: sandboxes hold the role's data and secrets.
+        """
         principal = acting_in(principal, framework.roles)
         if principal == framework.principal and self.lost_role_error(principal, framework.roles):
             return self.has(principal, "exec") and self.sees_all(principal)
@@ -285,7 +296,9 @@ class Access:
         return home or _team_of_one(principal)
 
     def possible_teams(self, principal: str) -> set[str]:
-        """What `team_in_role` may have been for the role `*` before the principal was given further roles or rights."""
+        """The teams that the principal's work in the role `*` may have had (`team_in_role`) before the principal was
+        given further roles or rights.
+        """
         top_roles = (role.partition("/")[0] for role in self.grant(principal).roles)
         return {_team_of_one(principal), *top_roles}
 

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.messages.agents import RunTasks
 
 SUCCESS = "Command exited with status 0"
+"""The status message of a command that has exited with status 0."""
 _PLACEHOLDER = r"%%|%([0-9]{0,2})a"
 
 
@@ -42,7 +43,7 @@ def indexes_in(ranges: Ranges) -> Iterator[int]:
 
 
 def prefix_of(template: Task) -> str:
-    """What the ids of an array share: the template's id up to its last dot, with that dot."""
+    """The common prefix of an array's task ids: the template's id up to its last dot, with that dot."""
     return template.task_id[: template.task_id.rfind(".") + 1]
 
 
@@ -58,7 +59,7 @@ def task_ids(launch: Launch | RunTasks) -> list[TaskId]:
 
 
 def instance(template: Task, index: int) -> Task:
-    """The queued task of this index."""
+    """The queued task that an array has at this index."""
     command = template.command
     if command is not None:
         command = replace(command, env={**command.env, environment.INDEX: str(index)})
@@ -68,7 +69,7 @@ def instance(template: Task, index: int) -> Task:
 
 
 def file_of(template: OutputFile, index: int) -> OutputFile:
-    """The output file of this index."""
+    """The output file of the array's task at this index."""
     if template.array_patterns is None:
         return template
 

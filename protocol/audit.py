@@ -14,20 +14,29 @@ from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.validation.quotas import amounts_text
 
 MAX_LINES = 20_000
-"""Lines of all principals. Above this, the principal with the most lines loses its oldest."""
+"""The most audit lines kept for all principals together. Above this, the principal with the most lines loses its
+oldest.
+"""
 MAX_OWN_LINES = 2_000
-"""Lines of one principal, so that no principal can evict those of another."""
+"""The most audit lines kept for one principal, so that no principal can evict those of another."""
 MAX_REFUSED_LINES = 200
-"""Refused requests among them, so that a principal cannot evict its own effective requests with refused ones."""
+"""The most refused requests among a principal's audit lines, so that it cannot evict its own effective requests with
+refused ones.
+"""
 SUBMISSION_VERBS = ("Subscribe ", "SubmitJob ")
+"""The prefixes of the audit lines that record the submission of a job or framework."""
 CONTAINER_ENTRY_VERBS = ("StartExec ", "AttachContainer ", "StartForward ", "SignalContainer ")
+"""The prefixes of the audit lines that record access to a running container."""
 MAX_ROUTINE_LINES = 500
-"""Submissions among them, and separately requests to containers, so that daily work evicts no other request."""
+"""The most submissions, and separately requests to containers, among a principal's audit lines, so that daily work
+evicts no other request.
+"""
 MAX_CHARS = 400
-"""Longer texts are truncated."""
+"""The most characters of a text in the audit log; longer texts are truncated."""
 MAX_ITEMS = 20
-"""Items of a list that are described."""
+"""The most items of a list that an audit line describes."""
 OK = "ok"
+"""The answer in the audit line of a request that has succeeded."""
 
 
 def merged(before: Iterable[AuditLine], new: Collection[AuditLine]) -> tuple[AuditLine, ...]:

@@ -15,7 +15,9 @@ Time = TypeVar("Time", int, float)
 
 
 class Backoff(Generic[Time]):
-    """Delays that double from `first` to `longest`. `failures` skips that many initial delays."""
+    """An exponential back-off: delays that double from `first` to `longest`. `failures` skips that many
+    initial delays.
+    """
 
     __slots__ = ("first", "longest", "wait")
 
@@ -37,7 +39,9 @@ class Backoff(Generic[Time]):
 
 
 class Repeats(Generic[K]):
-    """Tracks unanswered requests and when to retry each. The caller limits the number of keys."""
+    """A table of unanswered requests, each with an exponential back-off for its retries. The caller limits the number
+    of keys.
+    """
 
     def __init__(self, first_us: int, longest_us: int) -> None:
         self._first_us = first_us

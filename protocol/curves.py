@@ -1,4 +1,4 @@
-"""A task's curve: its use of memory, CPU and GPU and the size of its output, in a few points for its whole life."""
+"""A task's curve: a downsampled time series of its memory, CPU and GPU use and its output size, over its whole life."""
 
 from __future__ import annotations
 
@@ -8,27 +8,36 @@ from msgspec.structs import replace
 from mesos_actor.protocol.messages.values import UseSample
 
 MAX_POINTS = 120
+"""The most points in a task's curve; beyond that, neighbouring points are merged."""
 MAX_QUIET_PERCENT = 1
-"""Of a core or a GPU. A process that only waits still wakes up now and then."""
+"""The highest use of a core or a GPU, in percent, at which a task still counts as idle. A process that only waits still
+wakes up now and then.
+"""
 MAX_QUIET_CPU_MS = 1_000
-"""Between two samples, however far apart: the average over an agent's long absence could hide work."""
+"""The most CPU time between two samples with which a task still counts as idle, however far apart they are: the average
+over an agent's long absence could hide work.
+"""
 
 
 class Point(Struct, frozen=True, array_like=True):
-    """The time since the point before, or since the task's start. Each use is the largest of that time's samples."""
+    """One point of a task's usage curve. It covers the time since the point before, or since the task's start, and has
+    the peaks of that time's samples.
+    """
 
     end_ms: int
-    """Since the task's start."""
+    """The end of the point's interval, counted from the task's start."""
     memory_bytes: int
     cpus_milli: int
     gpu_percent: int | None
-    """The sum over its GPUs; None if it has none, or they were not measured."""
+    """The summed use of the task's GPUs; None if it has none, or they were not measured."""
     output_bytes: int
-    """What it has written to its standard output and error since its start."""
+    """The bytes that the task has written to its standard output and error since its start."""
 
 
 class Curve(Struct, frozen=True):
-    """At most MAX_POINTS, oldest first. A read of the path `CURVE` in a sandbox gives this as JSON."""
+    """A time series of one task's resource use: at most MAX_POINTS points, oldest first. A read of the path `CURVE` in
+    a sandbox gives this as JSON.
+    """
 
     started_us: int
     points: tuple[Point, ...] = ()
@@ -38,7 +47,7 @@ class Curve(Struct, frozen=True):
     other_cpu_time_ms: int = 0
     memory_peak_bytes: int = 0
     output_bytes: int = 0
-    """These four are those of the last sample."""
+    """The size of the task's output at the last sample. The three fields before are that sample's too."""
     is_shared: bool = False
     """The curve is an executor's with all its tasks, so one task's request is no measure for it."""
 

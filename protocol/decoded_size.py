@@ -15,7 +15,7 @@ from msgspec.msgpack import encode
 from msgspec.structs import astuple
 
 OBJECT_BYTES = 75
-"""About the memory of a short string or a small structure, with the reference to it."""
+"""The approximate memory size of a short string or a small structure, with the reference to it."""
 _COLLECTIONS = (Struct, tuple, dict)
 
 
@@ -27,7 +27,7 @@ def decoded_bytes(value: Struct | tuple[Any, ...] | dict[str, Any]) -> int:
 
 
 def _count(value: Struct | tuple[Any, ...] | dict[str, str]) -> int:
-    """The objects of a typed value. A structure's texts and numbers count as part of it."""
+    """Count the objects in a typed value. A structure's texts and numbers count as part of it."""
     if isinstance(value, dict):
         return 1 + 2 * len(value)
     if isinstance(value, tuple):
@@ -53,7 +53,7 @@ def _count_items(items: tuple[Any, ...]) -> int:
 
 
 def _json_count(value: object) -> int:
-    """Field names are shared, and a dict is as large as two other objects."""
+    """Count the objects in a JSON value. Field names are shared, and a dict is as large as two other objects."""
     if isinstance(value, dict):
         return 2 + sum(map(_json_count, value.values()))
     return 1 + sum(map(_json_count, value)) if isinstance(value, list) else 1

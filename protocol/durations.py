@@ -9,15 +9,16 @@ from decimal import Decimal
 from mesos_actor.protocol.resources.text import invalid
 
 MAX_DURATION_MS = 100 * 365 * 24 * 3600 * 1000
-"""Longer durations are treated as mistakes: they could overflow a clock."""
+"""The longest accepted duration. Longer durations are treated as mistakes: they could overflow a clock."""
 
 FAILOVER_TIMEOUT_S = 660.0
-"""How long the work of a user's program outlives its contact with the cluster, by default: ten minutes without network,
-and one to connect again."""
+"""The default for how long the work of a user's program outlives its contact with the cluster: ten minutes without
+network, and one to connect again.
+"""
 
 _UNIT_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _UNIT_WORDS = {"sec": "s", "secs": "s", "min": "m", "mins": "m", "hrs": "h", "days": "d", "weeks": "w"}
-"""With Mesos' spellings (3rdparty/stout/include/stout/duration.hpp)."""
+"""Other spellings of the units of time, including Mesos' (3rdparty/stout/include/stout/duration.hpp)."""
 _NUMBER = r"[0-9]{1,30}(?:\.[0-9]{1,9})?|\.[0-9]{1,9}"
 _PART = rf"({_NUMBER})\s*([A-Za-z]{{1,5}})\s*"
 _CLOCK = r"(?:([0-9]{1,9})-)?([0-9]{1,9}):([0-5][0-9])(?::([0-5][0-9]))?"
@@ -25,7 +26,7 @@ _FIX = "write a duration like 500ms, 30s, 1m30s, 2d or 1:00:00"
 
 
 def duration_ms(value: object, field: str, *, bare_ms: int | None = 1_000) -> int:
-    """Like `exact_ms`, but also refuses a fraction of a millisecond."""
+    """Parse a duration into whole milliseconds. Like `exact_ms`, but also refuses a fraction of a millisecond."""
     if type(value) is int and bare_ms and 0 <= value * bare_ms <= MAX_DURATION_MS:  # as most defaults in a large spec
         return value * bare_ms
     exact = exact_ms(value, field, bare_ms=bare_ms)
@@ -84,5 +85,5 @@ def rounded_up(seconds: float) -> str:
 
 
 def _unit_ms(word: str) -> int:
-    """0 for an unknown unit, and for `M`, which some read as months."""
+    """Return the milliseconds in a unit; 0 for an unknown unit, and for `M`, which some read as months."""
     return 0 if word == "M" else _UNIT_MS.get(_UNIT_WORDS.get(word.lower(), word.lower()), 0)

@@ -1,4 +1,4 @@
-"""Every error this project raises on purpose.
+"""The exception hierarchy: every error that this project raises on purpose.
 
 * MesosActorError
   x ProtocolError
@@ -38,24 +38,25 @@ class ProtocolError(MesosActorError):
 
 
 class LocalError(ProtocolError):
-    """The caller requested something that the protocol forbids."""
+    """An error raised when the caller requests something that the protocol forbids."""
 
 
 class PeerError(ProtocolError):
-    """A peer sent something that the protocol forbids."""
+    """An error raised when a peer sends something that the protocol forbids."""
 
 
 class ConfigError(MesosActorError):
-    """A setting cannot be used. The text names the field, the value and the fix."""
+    """An error raised when a setting cannot be used. The text names the field, the value and the fix."""
 
 
 class InvalidInput(MesosActorError):
-    """An external value is invalid. The text names the field, the value and the fix."""
+    """An error raised when an external value is invalid. The text names the field, the value and the fix."""
 
 
 class NotFound(InvalidInput):
-    """The named task, agent, framework or file does not exist, or no longer exists. (Commands exit with status 1;
-    status 2 is for arguments that can never be valid.)"""
+    """An error raised when the named task, agent, framework or file does not exist, or no longer exists. (Commands exit
+    with status 1; status 2 is for arguments that can never be valid.)
+    """
 
 
 class StorageError(MesosActorError):
@@ -63,24 +64,24 @@ class StorageError(MesosActorError):
 
 
 class DiskFull(StorageError):
-    """The disk is full. Stored data is unchanged; retry the write when there is free space."""
+    """An error raised when the disk is full. Stored data is unchanged; retry the write when there is free space."""
 
 
 class MasterRemoved(StorageError):
-    """This master was removed from its cluster, so its registry must not be used again."""
+    """An error raised when this master was removed from its cluster, so its registry must not be used again."""
 
 
 class SecurityError(MesosActorError):
-    """A key is missing, unreadable, has unsafe permissions, or belongs to another cluster."""
+    """An error raised when a key is missing, unreadable, has unsafe permissions, or belongs to another cluster."""
 
 
 class Unavailable(MesosActorError):
-    """No reply arrived before the timeout."""
+    """An error raised when no reply arrives before the timeout."""
 
 
 class Unanswered(Unavailable):
-    """No master answered a request, not even with a refusal."""
+    """An error raised when no master answers a request, not even with a refusal."""
 
 
 class InternalError(MesosActorError):
-    """A bug in this project. Please report it, with the error text."""
+    """An error that indicates a bug in this project. Please report it, with the error text."""

@@ -1,4 +1,6 @@
-"""Two rules for tables whose bound all principals share, so that no principal can fill one for the others."""
+"""Fair admission and eviction for size-limited tables that all principals share, so that no principal can fill a table
+for the others.
+"""
 
 from __future__ import annotations
 

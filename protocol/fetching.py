@@ -1,4 +1,5 @@
-"""One rule for every **fetch**: the pull of an image, a download, and a workdir. Pure; the simulator uses it too.
+"""Progress tracking and the retry rule for every **fetch**: an image pull, a download, or a workdir's transfer. Pure;
+the simulator uses it too.
 
 A fetch may take any time while it advances. After a temporary error it is repeated, until it has got no further for
 `fetcher_stall_timeout`. Any other error, such as a missing file or a wrong digest, fails the fetch at once.
@@ -12,28 +13,28 @@ from typing import NamedTuple
 from mesos_actor.protocol.messages.containers import FetchState
 
 READ_TIMEOUT_S = 60.0
-"""A connection that is silent for this long is given up, which is a temporary error."""
+"""The read timeout of a fetch's connection. Reaching it is a temporary error."""
 SILENT_S = 20.0
-"""A fetch that has got no byte for this long is shown as stalled, even without an error."""
+"""The time without a new byte after which a fetch is shown as stalled, even without an error."""
 _MIB = 1 << 20
 
 
 class FetchReport(NamedTuple):
-    """How a fetch stands, and the words for its user."""
+    """The state of an image pull or a download, with a progress text for its user."""
 
     state: FetchState
     text: str
 
 
 class Progress:
-    """How far one fetch has come. `activity` is a phrase such as `pulling the image web:3`.
+    """The progress tracker of one image pull or download. `activity` is a phrase such as `pulling the image web:3`.
 
     Each part, such as a layer, may be counted by a thread of its own, while another thread asks for reports.
     """
 
     def __init__(self, activity: str, stall_timeout_s: float, now_s: Callable[[], float]) -> None:
         self.total_bytes = 0
-        """0 while it is not known."""
+        """The size of the whole fetch; 0 while it is not known."""
         self._activity = activity
         self._stall_timeout_s = stall_timeout_s
         self._now_s = now_s
@@ -64,7 +65,7 @@ class Progress:
         return f"{error}; gave up after {self._stall_timeout_s:g} s without progress (fetcher_stall_timeout)"
 
     def report(self) -> FetchReport:
-        """Return how the fetch stands now."""
+        """Return the fetch's current state and progress text."""
         done_bytes = sum(self._parts_bytes.copy().values())
         of_total = f" of {self.total_bytes / _MIB:,.1f}" if self.total_bytes else ""
         text = f"{self._activity}: {done_bytes / _MIB:,.1f}{of_total} MiB"

@@ -1,4 +1,5 @@
-"""The flow control of bulk data: how much may be on its way to or from one peer, and when a request counts as lost.
+"""Window-based flow control for bulk data: how much may be in flight to or from one peer, and when a request counts as
+lost.
 
 A transfer consists of requests, each of which carries a piece or asks for one, and gets one answer. Pure: the caller
 sends the requests and reads the clock. The rules:
@@ -22,25 +23,37 @@ from collections.abc import Hashable
 import msgspec
 
 PIECE_BYTES = 256 << 10
-"""The largest piece."""
+"""The largest piece of data that one request of a transfer moves."""
 MIN_PIECE_BYTES = 16 << 10
+"""The smallest size into which a transfer is cut."""
 MIN_WINDOW_BYTES = 2 * MIN_PIECE_BYTES
+"""The smallest flow-control window."""
 FIRST_WINDOW_BYTES = 256 << 10
+"""The flow-control window of a new flow, before any measurement."""
 MAX_WINDOW_BYTES = 8 << 20
+"""The largest flow-control window, by default."""
 STORE_WINDOW_BYTES = 2 << 20
 """The largest window towards the masters' store of workdirs and results, which all hosts share."""
 PIECES_PER_WINDOW = 4
+"""The number of pieces into which a window is divided."""
 MAX_GROWTH = 4
 """The most by which one round trip multiplies the window. A rate limiter lets a first burst pass at any speed."""
 QUEUE_S = 0.25
+"""The target for the queueing delay that bulk data adds to a link."""
 PATIENCE_S = 5.0
+"""The least time to wait for an answer before a request counts as lost."""
 SLOWEST_BYTES_PER_S = 32 << 10
-"""A request is awaited for PATIENCE_S, or for as long as a piece takes at this rate."""
+"""The slowest transfer rate that timeouts allow for. A request is awaited for PATIENCE_S, or for as long as a piece
+takes at this rate.
+"""
 HOSTS_PATIENCE_S = 2.0
+"""The least time to wait for an answer between a cluster's hosts, where a host that is about to vanish must not wait
+long.
+"""
 HOSTS_BYTES_PER_S = 256 << 10
-"""The same between a cluster's hosts, where a host that is about to vanish must not wait long. Losses lower the
-rate."""
+"""The slowest transfer rate that timeouts allow for between a cluster's hosts. Losses lower the rate."""
 MAX_IDLE_FLOWS = 1_000
+"""The number of flows at which the idle ones are dropped."""
 _TIMER_ERROR_S = 0.001
 
 
@@ -54,7 +67,9 @@ class _Request(msgspec.Struct):
 
 
 class Flow:
-    """The open requests to one peer, for data in one direction. The caller names each request by a key."""
+    """The flow-control window and the open requests to one peer, for data in one direction. The caller names each
+    request by a key.
+    """
 
     def __init__(
         self,
@@ -162,7 +177,7 @@ class Flow:
 
 
 class Flows:
-    """The flow of each peer."""
+    """A table of flow-control windows, one for each peer."""
 
     def __init__(self) -> None:
         self._by_peer: dict[str, Flow] = {}
@@ -177,7 +192,7 @@ class Flows:
 
 
 class Download:
-    """Fetches a range of bytes that do not change, and hands its pieces out once and in order.
+    """A pipelined download of a range of bytes that do not change. It hands out its pieces once and in order.
 
     Send what `next_requests` returns: at the start, after each `add`, and after `wait_s`. Give `piece_bytes` if the
     peer has pieces of a fixed size.
@@ -240,6 +255,6 @@ class Download:
         return pieces
 
     def close(self) -> None:
-        """Give the space of the open requests back to the flow."""
+        """Release the window space of the download's open requests."""
         for offset in self.sizes_bytes:
             self._flow.cancel((self, offset))

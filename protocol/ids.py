@@ -54,7 +54,9 @@ Address = NewType("Address", str)
 """A mailbox: `<node>/<actor>`. With an empty node, `/<actor>`, it is in the sender's own process."""
 
 MYPY = False
-"""mypy takes this name as true. So mypy tells the ids apart, while under pyright an author may write plain strings."""
+"""A flag that mypy takes as true, and that is false at run time. So mypy tells the ids apart, while under pyright an
+author may write plain strings.
+"""
 if TYPE_CHECKING and not MYPY:
     AgentId: TypeAlias = "str"
     ExecutorId: TypeAlias = "str"
@@ -181,6 +183,7 @@ def role_error(role: str) -> str | None:
 
 
 SIDECAR_NAME = r"[A-Za-z][A-Za-z0-9_-]{0,63}"
+"""A regular expression for a valid name of a sidecar."""
 _SIDECAR_ID = re.compile(rf"\.\d+:{SIDECAR_NAME}\Z").search
 _GROUP_OF_ID = re.compile(r"(.+?)\.\d+(?:\.\d+)?").fullmatch
 

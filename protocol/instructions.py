@@ -15,7 +15,7 @@ from mesos_actor.protocol.errors import InvalidInput
 class JobInstruction(
     msgspec.Struct, frozen=True, tag_field="do", tag=str.lower, omit_defaults=True, forbid_unknown_fields=True
 ):
-    """Base class of the instructions."""
+    """The base class of the instructions that clients send to a job's built-in scheduler."""
 
     @classmethod
     def verb(cls) -> str:
@@ -24,101 +24,109 @@ class JobInstruction(
 
 
 class Show(JobInstruction, frozen=True):
-    """Asks for the state of a service, a cron job or a namespace. `brief` omits a service's settled instances."""
+    """An instruction that asks for the state of a service, a cron job or a namespace. `brief` omits a service's settled
+    instances.
+    """
 
     brief: bool = False
 
 
 class Apply(JobInstruction, frozen=True):
-    """Gives a service or a cron job a new job file."""
+    """An instruction that gives a service or a cron job a new job file."""
 
     spec: dict[str, Any]
 
 
 class Plan(JobInstruction, frozen=True):
-    """Asks a service what `Apply` would do."""
+    """An instruction that asks a service what a new job file would change: a dry run of `Apply`."""
 
     spec: dict[str, Any]
 
 
 class History(JobInstruction, frozen=True):
-    """Asks for a service's versions."""
+    """An instruction that asks for a service's versions."""
 
 
 class Scale(JobInstruction, frozen=True):
-    """Sets the number of a service's instances."""
+    """An instruction that sets the number of a service's instances."""
 
     instances: int
 
 
 class Retire(JobInstruction, frozen=True):
-    """Stops one instance of a service, such as `web.2`, without a replacement."""
+    """An instruction that stops one instance of a service, such as `web.2`, without a replacement."""
 
     copy: str = ""
 
 
 class Restart(JobInstruction, frozen=True):
-    """Replaces every instance of a service."""
+    """An instruction that replaces every instance of a service."""
 
 
 class Retry(JobInstruction, frozen=True):
-    """Starts the instances that wait after failures. `empty` accepts an empty volume in place of a lost volume."""
+    """An instruction that starts the instances that wait after failures. `empty` accepts an empty volume in place of a
+    lost volume.
+    """
 
     empty: bool = False
 
 
 class Rollback(JobInstruction, frozen=True):
-    """Returns a service to the version `to`, or else to its last good version."""
+    """An instruction that returns a service to the version `to`, or else to its last good version."""
 
     to: int | None = None
 
 
 class Promote(JobInstruction, frozen=True):
-    """Lets a service's update go on past its canaries."""
+    """An instruction that lets a service's rolling update continue past its canaries."""
 
 
 class Pause(JobInstruction, frozen=True):
-    """Holds a service's update."""
+    """An instruction that pauses a service's rolling update."""
 
 
 class Suspend(JobInstruction, frozen=True):
-    """Lets a cron job start no scheduled runs."""
+    """An instruction that stops a cron job from starting scheduled runs."""
 
 
 class Resume(JobInstruction, frozen=True):
-    """Undoes `Pause` or `Suspend`."""
+    """An instruction that resumes a service's paused update, or a suspended cron job."""
 
 
 class Remove(JobInstruction, frozen=True):
-    """Ends a service."""
+    """An instruction that ends a service."""
 
 
 class Trigger(JobInstruction, frozen=True):
-    """Starts a run of a cron job now."""
+    """An instruction that starts a run of a cron job now."""
 
 
 class AdoptRerun(JobInstruction, frozen=True):
-    """Tells a cron job that the batch `rerun_id` runs its batch `run_id` again."""
+    """An instruction that notifies a cron job that the batch `rerun_id` is a rerun of its batch `run_id`."""
 
     rerun_id: str
     run_id: str
 
 
 class Cancel(JobInstruction, frozen=True):
-    """Ends the instance of a batch's `task` for good, or indexes of a Slurm job's `array`, such as `1-3,7`."""
+    """An instruction that cancels the instance of a batch's `task` for good, or indexes of a Slurm job's `array`, such
+    as `1-3,7`.
+    """
 
     task: str = ""
     array: str = ""
 
 
 class Requeue(JobInstruction, frozen=True):
-    """Stops running tasks of a batch, and runs them again."""
+    """An instruction that stops running tasks of a batch, and runs them again."""
 
     tasks: tuple[str, ...] = ()
 
 
 class Update(JobInstruction, frozen=True):
-    """Changes keys of a batch; None: unchanged. The last two keys apply to all groups of the batch."""
+    """An instruction that changes keys of a batch; None: unchanged. The last two keys apply to all groups of
+    the batch.
+    """
 
     hold: bool | None = None
     start_at: int | None = None
@@ -133,7 +141,9 @@ class Update(JobInstruction, frozen=True):
 
 
 Control = Show | Scale | Restart | Retry | Rollback | Remove | Cancel | Requeue | Update | Trigger | Suspend | Resume
-"""What the right `kill` allows on another user's job. These start or stop only what the job's owner has specified."""
+"""The instructions that the right `kill` allows on another user's job. These start or stop only what the job's owner
+has specified.
+"""
 AnyInstruction = Control | AdoptRerun | Apply | Plan | History | Retire | Promote | Pause
 
 
@@ -152,3 +162,4 @@ def decode(data: bytes) -> AnyInstruction:
 
 
 SHOW = encode(Show())
+"""The encoded instruction that asks for a job's state."""

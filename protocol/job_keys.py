@@ -1,4 +1,4 @@
-"""What a job's key, which a task gets with `Command.credential`, may do in the name of the job's owner.
+"""The permissions of a job's key: the credential (`Command.credential`) with which a task acts for the job's owner.
 
 Whoever shares the task's Unix user may get at the key, so the key must give nothing beyond the job's role:
 
@@ -16,10 +16,10 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.ownership import JOB_PRINCIPAL, TRUSTED
 
 LIMITED_PRINCIPAL = "/job/"
-"""No key file can have such a name."""
+"""The prefix of a principal that is limited to a job's role. No key file can have such a name."""
 
 SECRET_PREFIX = "credential/"
-"""Marks the credential's files among the secrets of a launch. No user's secret has a slash in its name."""
+"""The prefix of the credential's files among the secrets of a launch. No user's secret has a slash in its name."""
 
 GANG_SECRET = "gang/key"
 """The name of `environment.GANG_KEY` among the secrets of a launch."""
@@ -35,7 +35,9 @@ DELEGATED = frozenset(
     )
     for name in names.split()
 )
-"""The messages that run and follow work, by class name. None is an operator's request, a master's or an agent's."""
+"""The class names of the messages that a job's key may send for its owner: those that run and follow work. None is an
+operator's request, a master's or an agent's.
+"""
 
 
 def key_principal(user: str, roles: Sequence[str]) -> Principal:
@@ -45,7 +47,9 @@ def key_principal(user: str, roles: Sequence[str]) -> Principal:
 
 
 def account_of(principal: Principal) -> Principal:
-    """Return whose bounds a connection counts towards. A member can invent roles, and must not get more that way."""
+    """Return the principal against whose limits a connection counts. A member can invent roles, and must not get more
+    that way.
+    """
     return Principal(principal.partition("/")[0]) if principal.startswith(JOB_PRINCIPAL) else principal
 
 

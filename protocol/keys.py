@@ -1,4 +1,4 @@
-"""The rules of invitations, and the principals of the keys that the registry holds.
+"""Validation of invitations to join the cluster, and the principals of the keys that the registry holds.
 
 An invitation is a key too. Its holder connects as `invited:ID`, and may only ask to register a key of its own.
 """
@@ -19,18 +19,28 @@ from mesos_actor.protocol.ownership import (
 )
 
 MAX_USES = 100_000
+"""The most keys that one invitation can admit."""
 MAX_VALID_MS = 366 * 86_400_000
+"""The longest lifetime of a key or secret that expires."""
 PRINCIPAL_NAME = re.compile(r"\w[\w.@-]{0,199}", re.ASCII)
+"""The pattern of a valid user name."""
 PUBLIC_KEY = re.compile(r"[0-9a-zA-Z.\-:+=^!/*?&<>()\[\]{}@%$#]{40}")
-"""Z85 (ZeroMQ's RFC 32)."""
+"""The pattern of a public key, in Z85 (ZeroMQ's RFC 32)."""
 SECRET_DIGEST = re.compile(r"[0-9a-f]{64}")
+"""The pattern of an HTTP secret's digest: a SHA-256 in lower-case hexadecimal."""
 PAGE_KINDS = ("link", "session")
-"""The HTTP secrets that users make for themselves. They last only while the user has a key."""
+"""The kinds of HTTP secrets that users make for themselves, to sign in to the web page. They last only while the user
+has a key.
+"""
 LINK_VALID_MS = 5 * 60_000
+"""The lifetime of a sign-in link for the web page."""
 SESSION_VALID_MS = 12 * 3_600_000
+"""The lifetime of a browser's session on the web page."""
 SPENT_LINK = "This link has been used, or has expired. For a new link, run: mesos-actor page --link"
 NAME_ADVICE = "use letters, digits and . _ @ -, and neither 'local' nor 'anonymous'"
+"""The advice in the error for an invalid user name."""
 ASK_FOR_ANOTHER = "ask an operator for a new invitation"
+"""The advice in the errors for an invitation that cannot be used."""
 UNKNOWN_INVITATION = (
     f"The cluster does not know this invitation: it was revoked, or expired long ago; {ASK_FOR_ANOTHER}"
 )
@@ -42,7 +52,9 @@ def key_id(public: str) -> str:
 
 
 def secret_digest(secret: str) -> str:
-    """Return what the registry keeps of an HTTP secret. With 256 random bits, that needs no salt and no slow hash."""
+    """Return the hash of an HTTP secret, which is all that the registry keeps of it. With 256 random bits, that needs
+    no salt and no slow hash.
+    """
     return hashlib.sha256(secret.encode(errors="replace")).hexdigest()
 
 

@@ -1,4 +1,6 @@
-"""The masters' addresses as an agent or a client knows them. The list follows the cluster while the process runs."""
+"""The list of the masters' addresses that an agent or a client keeps. The list follows the cluster while the process
+runs.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +10,7 @@ from typing import overload
 from mesos_actor.protocol.ids import Address, Node, address
 
 MAX_ADDRESSES = 64
+"""The most addresses of masters that a process remembers."""
 
 
 class KnownMasters(Sequence[Address]):
@@ -38,13 +41,15 @@ class KnownMasters(Sequence[Address]):
         self._all = (*current[-MAX_ADDRESSES:], *(master for master in self._given if master in former))
 
     def learn(self, present: Sequence[Address], former: Sequence[Address]) -> None:
-        """Like `extend`, for a list from the cluster itself. Raises what `on_learned` raises."""
+        """Update the list as `extend` does, from the cluster's own report of its masters. Raises what `on_learned`
+        raises.
+        """
         self.extend(present, former)
         others = (master for master in self._all if master not in present and master not in former)
         self._on_learned((*present, *others)[:MAX_ADDRESSES], former)
 
     def learn_names(self, present: Iterable[str], former: Iterable[str]) -> None:
-        """Like `learn`, for masters given as `host:port`."""
+        """Update the list from the cluster's own report, like `learn`, for masters given as `host:port`."""
         self.learn(*([address(Node(f"tcp://{name}"), "master") for name in names] for names in (present, former)))
 
     @overload

@@ -11,18 +11,24 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 PRIORITY_LABEL = "mesos-actor/priority"
+"""The label with a framework's priority."""
 NICE_LABEL = "mesos-actor/nice"
-"""Among the waiting jobs of one user that have the same priority, the lower value goes first. It never preempts."""
+"""The label with a job's nice value. Among the waiting jobs of one user that have the same priority, the lower value
+goes first. It never preempts.
+"""
 PREEMPTIBLE_LABEL = "mesos-actor/preemptible"
-"""The framework's tasks yield for fair share, apart from as many as the value says."""
+"""The label that lets a framework's tasks be preempted for fair share, except as many as its value says."""
 MINIMUM_LABEL = "mesos-actor/min-instances"
-"""The ready instances that moves and preemptions must leave. Set for a stated minimum, and with volumes."""
+"""The label with the number of ready instances that moves and preemptions must leave. Set for a stated minimum, and
+with volumes.
+"""
 
 MAX_PRIORITY = 1_000
-"""Priorities are from -MAX_PRIORITY to MAX_PRIORITY; the default is 0."""
+"""The highest priority. Priorities are from -MAX_PRIORITY to MAX_PRIORITY; the default is 0."""
 MAX_NICE = 2_147_483_645
-"""As in Slurm. Values are from -MAX_NICE to MAX_NICE; the default is 0."""
+"""The highest nice value, as in Slurm. Values are from -MAX_NICE to MAX_NICE; the default is 0."""
 MAX_COUNT = 999_999_999
+"""The largest number of tasks or instances that a label can state."""
 
 
 class WholeNumber(NamedTuple):
@@ -50,6 +56,7 @@ NUMBERS = {
     PREEMPTIBLE_LABEL: WholeNumber(0, MAX_COUNT),
     MINIMUM_LABEL: WholeNumber(0, MAX_COUNT),
 }
+"""The labels that hold numbers, each with its range."""
 FLAGS = (
     "mesos-actor/every-host",
     "mesos-actor/handles-drains",
@@ -58,7 +65,7 @@ FLAGS = (
     "mesos-actor/stable-identities",
     "mesos-actor/workers",
 )
-"""Only their presence counts."""
+"""The labels of which only the presence counts."""
 NAMES = (
     "mesos-actor/again",
     "mesos-actor/commit",
@@ -73,9 +80,9 @@ NAMES = (
     "passed-variables-secret",
     "slurm/mail",
 )
-"""Their values are only compared, looked up or shown, so every text is valid."""
+"""The labels whose values are only compared, looked up or shown, so that every text is valid."""
 DOCUMENTS = ("mesos-actor/notify", "mesos-actor/output", "slurm/options", "slurm/request")
-"""Their formats belong to features, whose readers must expect any text."""
+"""The labels whose values have a format that a feature defines. Their readers must expect any text."""
 OF_TASKS = ("mesos-actor/checkpoint-from", "mesos-actor/exclusive", "mesos-actor/may-requeue")
 """The labels of a task. Their values are at most shown."""
 

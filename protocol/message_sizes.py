@@ -20,7 +20,7 @@ MAX_TASKS_PER_ACCEPT = 1_000
 accepts more, in chunks: see actors/master_parts/launches.py."""
 
 MAX_REQUEST_BYTES = (16 << 20) - (64 << 10)
-"""Size limit of all other messages; leaves space for the envelope and for data that the master adds."""
+"""Size limit of every message but an `Accept`; leaves space for the envelope and for data that the master adds."""
 
 _encoder = msgspec.msgpack.Encoder()
 

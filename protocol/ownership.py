@@ -8,19 +8,24 @@ from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 from mesos_actor.protocol.ids import Principal
 
 LOCAL = Principal("local")
-"""The actors of one process."""
+"""The principal of the actors in the same process."""
 TRUSTED = frozenset({Principal("cluster"), LOCAL, Principal("anonymous")})
 """Principals that may be agents and operators: holders of the cluster's key, actors of this process, and everybody
 when the cluster runs without keys."""
 AGENT_PRINCIPAL = "agent:"
-"""With a host, the principal of an agent that has a key of its own. It may do only what an agent does."""
+"""The prefix, before a host, of the principal of an agent that has a key of its own. It may do only what an
+agent does.
+"""
 INVITED_PRINCIPAL = "invited:"
-"""With an invitation's id, the principal of its holder. The transport delivers nothing from it but Join."""
+"""The prefix, before an invitation's id, of the principal of the invitation's holder. The transport delivers nothing
+from it but Join.
+"""
 RETIRED_PRINCIPAL = "retired:"
-"""With a key's id, the principal of a host that was removed. The transport delivers nothing from it, and answers each
-message with the news of the removal."""
+"""The prefix, before a key's id, of the principal of a host that was removed. The transport delivers nothing from it,
+and answers each message with the news of the removal.
+"""
 BANNED = Principal("/banned")
-"""Stands for the principal of a key that is refused, whatever a file says. No key file can have this name."""
+"""The placeholder principal of a key that is refused, whatever a file says. No key file can have this name."""
 GONE = "gone"
 """The reason with which an agent is refused because it was removed. It then ends its tasks."""
 GONE_TEXT = (
@@ -28,24 +33,29 @@ GONE_TEXT = (
     " directory (--work-dir): it joins as a new agent. A host that was invited needs a new invitation"
 )
 JOB_PRINCIPAL = "job:"
-"""With its owner, the principal of a job's key. See job_keys.py."""
+"""The prefix, before the owner's name, of the principal of a job's key. See job_keys.py."""
 SCHEDULERS_PRINCIPAL = "/schedulers/"
-"""With a number, the principal of a scheduler process for users' jobs. It has no rights: each scheduler in it counts as
-the owner of the job that the leader has assigned to its mailbox."""
+"""The prefix, before a number, of the principal of a scheduler process for users' jobs. It has no rights: each
+scheduler in it counts as the owner of the job that the leader has assigned to its mailbox.
+"""
 EXECUTOR_PRINCIPAL = "executor:"
-"""With a container id, the principal of a custom executor at its agent."""
+"""The prefix, before a container id, of the principal of a custom executor at its agent."""
 DRAIN = Principal("/drain")
 """`Status.killed_by` of a task that a drain evicted. No key file can have this name."""
 PREEMPTION = Principal("/preemption")
 """`Status.killed_by` of a task that was preempted."""
 SHUTDOWN = Principal("/shutdown")
-"""`Status.killed_by` of a task whose host was stopped in order, as for a reboot."""
+"""`Status.killed_by` of a task whose host was shut down gracefully, as for a reboot."""
 VOLUME_MOVE = Principal("/volume-move")
 """`Status.killed_by` of a task whose volume is being moved to another host."""
 EVICTORS = (DRAIN, PREEMPTION, SHUTDOWN, VOLUME_MOVE)
-"""A task that one of these has killed was not at fault, and nobody wanted it to stay stopped."""
+"""The values of `Status.killed_by` that mean an eviction. Such a task was not at fault, and nobody wanted it to stay
+stopped.
+"""
 KEY_BYTES = 32
+"""The size of the secret from which the unguessable parts of ids are derived."""
 TOKEN_BYTES = 5
+"""The size of the unguessable part of an id."""
 
 
 def may_act_for(owner: Principal, principal: Principal) -> bool:

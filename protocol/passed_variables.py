@@ -1,4 +1,4 @@
-"""The submitter's variables that `--env NAME` and `--env-all` pass on.
+"""The encoding of the submitter's environment variables that `--env NAME` and `--env-all` pass to a job.
 
 They are one secret, whose name begins with `PREFIX`. Unlike a role's secrets, it serves only whoever has set it, and
 the leader deletes it when the framework whose `SECRET_LABEL` names it has ended.
@@ -10,9 +10,11 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 PREFIX = "passed-variables."
+"""The prefix of the name of a secret that holds passed environment variables."""
 SECRET_LABEL = "passed-variables-secret"
+"""The label in which a framework names the secret with its passed environment variables."""
 NAMES_LABEL = "passed-variables"
-"""The names for `submit --again`, joined by `=`, which no name contains."""
+"""The label with the passed variables' names, for `submit --again`. They are joined by `=`, which no name contains."""
 
 
 def is_passed(path: str) -> bool:
@@ -21,8 +23,10 @@ def is_passed(path: str) -> bool:
 
 
 def missing_options(labels: Mapping[str, str], names: Sequence[str]) -> list[str]:
-    """Return the options for what a batch with these labels was passed, and `names` lacks. That is not taken over,
-    because somebody else may have written the label, and only the user decides which variables leave this host."""
+    """Return the options that would pass the variables which a batch with these labels was passed, and `names` lacks.
+    They are not passed automatically, because somebody else may have written the label, and only the user decides which
+    variables leave this host.
+    """
     used = labels[NAMES_LABEL].split("=") if NAMES_LABEL in labels else []
     return [f"--env {shlex.quote(name)}" if name else "--env-all" for name in used if name not in names]
 
@@ -33,6 +37,6 @@ def encode(variables: Mapping[str, str]) -> bytes:
 
 
 def decode(data: bytes) -> dict[str, str]:
-    """The reverse of `encode`. Raises UnicodeDecodeError."""
+    """Return the variables in a secret's value, which `encode` has made. Raises UnicodeDecodeError."""
     entries = (entry.partition("=") for entry in data.decode().split("\0") if entry)
     return {name: value for name, _, value in entries}

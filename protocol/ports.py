@@ -1,4 +1,4 @@
-"""Ports: mailboxes that perform I/O for the pure actors.
+"""The interfaces of ports: I/O adapters, each with a mailbox, that perform I/O for the pure actors.
 
 An actor sends to a port as to any actor (`ctx.send(local("containerizer"), LaunchContainer(...))`) and gets replies as
 messages. A port may use files, processes and descriptors. A fake port that uses only its `Outlet` runs both in the real
@@ -28,14 +28,16 @@ from mesos_actor.protocol.messages.base import Message
 
 
 class TimerHandle(Protocol):
-    """What `call_later` returns. asyncio's TimerHandle is one."""
+    """A handle for cancelling a call that `call_later` has scheduled. asyncio's TimerHandle fits this interface."""
 
     def cancel(self) -> None:
         """Cancel the call. Does nothing if it has already run."""
 
 
 class Outlet(Protocol):
-    """A port's access to actors and time. Use it only from the loop's thread."""
+    """The interface through which a port (an I/O adapter) sends messages, reads the clock, sets timers and logs. Use it
+    only from the loop's thread.
+    """
 
     @property
     def name(self) -> str:
@@ -49,7 +51,7 @@ class Outlet(Protocol):
 
     @property
     def rng(self) -> random.Random:
-        """Seeded in a simulation, from the operating system otherwise."""
+        """The random number generator: seeded in a simulation, from the operating system otherwise."""
         ...
 
     def now_us(self) -> int:
@@ -68,7 +70,9 @@ class Outlet(Protocol):
 
 
 class Port(Protocol):
-    """A mailbox that may perform I/O. The module docstring describes its life cycle."""
+    """The interface of an I/O adapter: a mailbox that, unlike an actor, may perform I/O. The module docstring describes
+    its life cycle.
+    """
 
     def start(self, outlet: Outlet) -> None:
         """Called at each process start; store the outlet. An exception terminates the process."""
@@ -82,7 +86,7 @@ class Port(Protocol):
 
 
 class BasePort:
-    """The `start` and `close` of a port that has nothing to open or to release."""
+    """A base class with the default `start` and `close`, for a port that has nothing to open or to release."""
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -93,7 +97,7 @@ class BasePort:
 
 @runtime_checkable
 class Batching(Protocol):
-    """A port with work that is cheaper in batches."""
+    """The interface of a port that batches its work, and flushes it at the end of each turn."""
 
     def on_flush(self) -> None:
         """Called at the end of every turn in which the port had messages."""
@@ -101,15 +105,18 @@ class Batching(Protocol):
 
 @runtime_checkable
 class Urgent(Protocol):
-    """A port whose remote messages and link-loss events are handled first, in their own order. A leader that handles
-    its followers' replies late would conclude that it is isolated."""
+    """A marker for a port whose remote messages and link-loss events are handled first, in their own order. A leader
+    that handles its followers' replies late would conclude that it is isolated.
+    """
 
     urgent: bool
 
 
 @runtime_checkable
 class LinkListener(Protocol):
-    """A port that is notified of lost links, as all actors are. It counts as a message for `Batching`."""
+    """The interface of a port that is notified of lost links, as all actors are. It counts as a message for
+    `Batching`.
+    """
 
     def on_link_lost(self, node: Node) -> None:
         """The link with `node` ended, or the process behind it was restarted."""

@@ -1,4 +1,6 @@
-"""The labels by which a framework gives its priority and says what it yields. Mesos' API can set them too."""
+"""Reading and validation of the labels that give a framework's priority, nice value and preemptibility. Mesos' API can
+set them too.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +9,9 @@ from collections.abc import Mapping
 from mesos_actor.protocol.labels import NICE_LABEL, NUMBERS, PREEMPTIBLE_LABEL, PRIORITY_LABEL, number_in
 
 REVOCABLE_LABEL = "mesos-actor/revocable"
-"""A framework with this label, or with Mesos' capability REVOCABLE_RESOURCES, is offered revocable resources."""
+"""The label by which a framework asks for offers of revocable resources, like Mesos' capability REVOCABLE_RESOURCES."""
 EXCLUSIVE_LABEL = "mesos-actor/exclusive"
-"""While a task with this label has all cpus of its host, nothing is lent there."""
+"""The label of a task that wants a host to itself. While it has all cpus of its host, nothing is lent there."""
 
 
 def priority_error(priority: object) -> str | None:

@@ -1,4 +1,4 @@
-"""Which releases work together, and what this release has that the one before it lacks.
+"""Compatibility rules for rolling upgrades: which releases work together, and what this release adds to the one before.
 
 A cluster is upgraded one host at a time, so two neighbouring releases meet (docs/reference/compatibility.md). The older
 one ignores fields that it does not know. Whatever must not be ignored is therefore listed in `ADDITIONS`, and then:
@@ -60,8 +60,9 @@ def parse_release(version: str) -> Release:
 
 
 THIS = parse_release(__version__)
+"""The release of the running code."""
 FIRST_ROLLING = Release(0, 6)
-"""Earlier releases work only with themselves."""
+"""The first release that supports rolling upgrades. Earlier releases work only with themselves."""
 
 
 def are_neighbours(first: Release, second: Release) -> bool:

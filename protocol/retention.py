@@ -1,4 +1,5 @@
-"""What an agent deletes, and when. Pure: the real port `sandbox` and the simulator's both decide here.
+"""The retention policy for an agent's disk: which sandboxes and caches are deleted, and when. Pure: the real port
+`sandbox` and the simulator's both decide here.
 
 A sandbox stays for `gc_delay` after its task has ended. Only a lack of space ends that time early, in this order:
 
@@ -22,13 +23,16 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import MakeRoom
 
 MIN_FREED_SHARE = 10
-"""A part of the missing space is noticeable if it is at least one in this many."""
+"""The divisor that defines a noticeable part of the missing disk space: at least one in this many bytes."""
 HEADROOM_SHARE = 10
-"""The headroom is one in this many bytes of the disk (Mesos: --gc_disk_headroom)."""
+"""The divisor for the free headroom of a disk, which is one in this many bytes (Mesos: --gc_disk_headroom)."""
 HEADROOM_MIN_AGE_S = 24 * 3_600
+"""The age from which a sandbox may be deleted just to keep headroom free on the disk."""
 
 
 class Action(enum.Enum):
+    """The kinds of steps that an agent can take to free disk space."""
+
     NOTHING = enum.auto()
     SHRINK_CACHES = enum.auto()
     REMOVE_SANDBOXES = enum.auto()
@@ -36,7 +40,7 @@ class Action(enum.Enum):
 
 
 class Decision(NamedTuple):
-    """The next step against a lack of space, and the containers that the step concerns."""
+    """The next step that an agent takes to free disk space, and the containers that the step concerns."""
 
     action: Action
     containers: tuple[ContainerId, ...] = ()

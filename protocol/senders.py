@@ -12,7 +12,7 @@ from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 
 
 class Sender(Enum):
-    """Who may send a message, as its handler declares it."""
+    """The kinds of senders that a message handler can declare as authorized."""
 
     ANYBODY = "anybody who may connect; what is asked for is judged by its principal"
     PORT = "a port, or another actor, of the same process"
@@ -41,10 +41,10 @@ def may_send(accepts: Mapping[type[Message], Sender], principal: Principal, mess
 
 
 class UserBacklog(NamedTuple):
-    """The waiting messages of all who are no daemons. The default means that none waits."""
+    """Statistics of the queued messages from senders other than daemons. The default means that none waits."""
 
     lasting_us: int = 0
-    """For how long some have been waiting without a break."""
+    """For how long such messages have been queued without a break."""
     longest_wait_us: int = 0
     messages: int = 0
     heaviest: str = ""

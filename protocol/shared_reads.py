@@ -1,4 +1,4 @@
-"""Small files share one read and its answer, both at an agent and among the masters' saved results."""
+"""Batched reads of small files in one request and answer, both at an agent and among the masters' saved results."""
 
 from __future__ import annotations
 

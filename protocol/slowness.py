@@ -1,4 +1,5 @@
-"""Tells a slow host from one that has stalled once, and from a cluster in which all hosts are slow alike.
+"""Detection of slow hosts, as distinct from a host that has stalled once, or a cluster in which all hosts are slow
+alike.
 
 A daemon reports the least and the most of its last few samples. A host is slow if even its best sample is long, and
 several times as long as the worst sample of a typical peer. For example, a master's last syncs took 350 to 400 ms, and
@@ -16,13 +17,15 @@ from mesos_actor.protocol.messages.raft import Timings
 
 K = TypeVar("K")
 SLOW_FACTOR = 4
-"""A host becomes slow at this multiple of its peers' time."""
+"""The multiple of its peers' time at which a host counts as slow."""
 RECOVERED_FACTOR = 2
-"""It stays slow until its best and its worst sample are within this multiple of its peers', or all are short."""
+"""The multiple of its peers' time within which a slow host has recovered. Its best and its worst sample must both be
+within it, or all be short.
+"""
 
 
 class TimingWindow:
-    """The last `size` samples of one duration."""
+    """A sliding window of the last `size` samples of one duration."""
 
     def __init__(self, size: int) -> None:
         self._samples_us: deque[int] = deque(maxlen=size)

@@ -43,7 +43,7 @@ class TaskState(enum.StrEnum):
 
 
 class Source(enum.StrEnum):
-    """Who made a status update."""
+    """The kinds of components that can make a task's status update."""
 
     MASTER = "MASTER"
     """The leading master, or the driver in its place."""
@@ -58,11 +58,12 @@ LATEST_STATE = "Reconciliation: Latest task state"
 
 
 class Notice(enum.StrEnum):
-    """What the message of an update is about, where `Reason` does not say it. These are no members of `Reason`, because
-    a program of the previous release could not read an update with a new reason."""
+    """The subject of a status update's message, where `Reason` does not say it. These are no members of `Reason`,
+    because a program of the previous release could not read an update with a new reason.
+    """
 
     NONE = ""
-    """The update is about nothing of these."""
+    """The update has no special subject."""
     IDLE_WARNING = "IDLE_WARNING"
     """The task will be ended at its idle limit."""
     IDLE_UNMEASURED = "IDLE_UNMEASURED"
@@ -76,7 +77,7 @@ class Notice(enum.StrEnum):
 
 
 class Reason(enum.StrEnum):
-    """Why a task is in its state: machine-readable, Mesos' names without their `REASON_`."""
+    """The machine-readable causes of a task's state. The names are Mesos' without their `REASON_`."""
 
     NONE = ""
     """The state needs no explanation."""
@@ -148,15 +149,15 @@ class Reason(enum.StrEnum):
 
 _LIVE = frozenset({TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING})
 _ENDS = frozenset({TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED})
-"""How a task ends where it runs."""
+"""The states in which a task ends where it runs."""
 _LOSSES = frozenset({TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR})
-"""How it ends if it was not delivered, or its place has vanished."""
+"""The states in which a task ends if it was not delivered, or its host or container has vanished."""
 _ANY_TIME = _ENDS | _LOSSES | {TaskState.KILLING, TaskState.UNREACHABLE}
 
 TELLABLE = (_LIVE - {TaskState.STAGING}) | _ENDS | {TaskState.ERROR}
 """States that an executor may report; the others are reserved for the agent and the master."""
 TERMINAL: frozenset[TaskState] = _ENDS | _LOSSES | {TaskState.ERROR}
-"""A task in one of these holds no resources and never changes again."""
+"""The terminal states, in which a task holds no resources and never changes again."""
 
 TRANSITIONS: dict[TaskState, frozenset[TaskState]] = {
     # ERROR says that the launch was invalid, so it cannot follow a start.
@@ -171,7 +172,9 @@ TRANSITIONS: dict[TaskState, frozenset[TaskState]] = {
     TaskState.UNKNOWN: frozenset(),
     **{state: frozenset() for state in TERMINAL},
 }
-"""What may follow each state. A repeated live state is legal: it carries new data (health, progress)."""
+"""The task states that may follow each state. A repeated live state is legal: it carries new data (health,
+progress).
+"""
 
 
 def may_follow(before: TaskState, after: TaskState) -> bool:
@@ -221,23 +224,24 @@ def must_be_killed(state: TaskState) -> bool:
 
 
 NEVER_RAN = (Reason.CONTAINER_LAUNCH_FAILED, Reason.FETCH_FAILED)
-"""A task that ends for one of these reasons has no output to look at."""
+"""The reasons of a task that has ended without running, and so has no output."""
 
 
 # -- the state of a whole job
 
 JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelled", "skipped"]
 JOB_STATES: tuple[JobState, ...] = get_args(JobState)
+"""All states of a job."""
 HELD_BY_RESTORE = "held after a restore"
 """`Progress.paused` of a job that waits for `mesos-actor release --restored`."""
 SUSPENDED = "is suspended, because the leader has failed on it; see: mesos-actor status"
-"""`JobRow.paused` of such a job."""
+"""`JobRow.paused` of a job that is suspended because the leader has failed on it."""
 CANCELLED = "cancelled"
 """The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
 
 
 ENDED_JOB_STATES: tuple[JobState, ...] = ("finished", "failed", "cancelled", "skipped")
-"""The history's indexes hold positions in this list."""
+"""The states of a job that has ended. The history's indexes hold positions in this list."""
 
 
 def state_of_outcome(outcome: str) -> JobState:

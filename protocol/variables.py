@@ -1,4 +1,6 @@
-"""The variables of commands, such as `{{ port.http }}`, and the services that commands and templates name. Pure."""
+"""Expansion of placeholders in commands, such as `{{ port.http }}`, and the services that commands and templates name.
+Pure.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +14,13 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Command, Task
 
 VARIABLE = re.compile(r'\{\{ *("\{\{"|"\$"|copy|(?:port|host|service)\.[^{}]{0,300}?) *+\}\}')
-"""Other text in braces is not ours: `{}`, `awk '{print}'`, `{{.Name}}`."""
+"""The pattern of a placeholder in a command. Other text in braces is not ours: `{}`, `awk '{print}'`, `{{.Name}}`."""
 ESCAPE = '{{ "{{" }}'
+"""The placeholder that expands to a literal `{{`."""
 ADVICE = f"write port.NAME, port.0, host.ip, host.name, copy or service.NAME.address; or {ESCAPE} for a plain {{{{"
+"""The advice in the error for an unknown placeholder."""
 MAX_SERVICES = 32
-"""Services that one command and its templates name."""
+"""The most services that one command and its templates may name."""
 
 _PORT = re.compile(r"PORT(?:(\d+)|_(\w+))", re.ASCII).fullmatch
 _OF_SERVICE = re.compile(r"service\.([\w.-]+?)\.(host|port|address|ports\.[\w-]+)").fullmatch
@@ -64,7 +68,7 @@ def expand(text: str, facts: Mapping[str, Any]) -> str:
 
 
 def escaped(text: str) -> str:
-    """Return what `expand` turns into `text`, for a text that was not written with variables in mind."""
+    """Escape a text that was not written with placeholders in mind, so that `expand` returns it unchanged."""
     return re.sub(r"\{\{|\$", r'{{ "\g<0>" }}', text)
 
 
@@ -77,7 +81,7 @@ def with_texts(task: Task, change: Callable[[str], str]) -> Task:
 
 
 def texts_of(task: Task) -> Iterator[str]:
-    """Yield the texts that `with_texts` changes."""
+    """Yield a task's texts that may hold placeholders: those that `with_texts` changes."""
     assert task.command is not None
     yield from (*task.command.argv, *task.command.env.values())
     for check in task.checks().values():

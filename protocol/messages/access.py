@@ -1,4 +1,4 @@
-"""The access table, which gives principals their rights, the audit log, secrets, and invitations."""
+"""Messages and values for access control: the access table, the audit log, secrets, and invitations."""
 
 from typing import Annotated, Literal
 
@@ -12,6 +12,7 @@ from mesos_actor.protocol.messages.quotas import Quota, TimeLimit
 # -- secrets: values that tasks get as files, and that specs name without holding them ---------------------------------
 
 MAX_SECRET_BYTES = 64 << 10
+"""The largest size of a secret's value."""
 
 
 class SecretValue(Value, frozen=True):
@@ -25,7 +26,9 @@ class SecretValue(Value, frozen=True):
 
 
 class PutSecret(Message, frozen=True):
-    """Create or replace a secret of a role, for a principal that may use the role. Answer: OperationResult."""
+    """A request to create or replace a secret of a role, for a principal that may use the role. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     role: Id[Role]
@@ -33,7 +36,7 @@ class PutSecret(Message, frozen=True):
 
 
 class RemoveSecret(Message, frozen=True):
-    """Delete a secret of a role. Running tasks keep their copies. Answer: OperationResult."""
+    """A request to delete a secret of a role. Running tasks keep their copies. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     role: Id[Role]
@@ -44,7 +47,7 @@ class RemoveSecret(Message, frozen=True):
 
 
 class PublishedKeys(Value, frozen=True):
-    """What a host that has joined keeps of the cluster's keys."""
+    """The contents of the cluster's key files that a host receives when it joins."""
 
     text: Text = ""
     """The content of `cluster.pub`."""
@@ -56,13 +59,15 @@ class PublishedKeys(Value, frozen=True):
 
 
 class Invite(Message, frozen=True):
-    """Operator: let the holder of a key register `uses` keys of its own. Answer: OperationResult."""
+    """An operator's request to create an invitation, whose holder may register `uses` keys of its own. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     public: Id[str]
     """The invitation's key. Its secret is only in the token."""
     user: Id[str]
-    """The principal of those keys; empty: they are agents'."""
+    """The principal of the keys that the invitation admits; empty: they are agents' keys."""
     uses: int
     valid_ms: int
     key_valid_ms: int = 0
@@ -70,21 +75,24 @@ class Invite(Message, frozen=True):
 
 
 class Join(Message, frozen=True):
-    """The holder of an invitation: register this key. Answer: OperationResult, whose `data` is PublishedKeys. A repeat
-    gets the same answer, and uses nothing up."""
+    """A request from the holder of an invitation to register a key. Answer: OperationResult, whose `data` is
+    PublishedKeys. A repeat gets the same answer, and uses nothing up.
+    """
 
     operation_id: Id[OperationId]
     public: Id[str]
-    """Empty: only say whether the invitation is valid."""
+    """The public key to register. Empty: only check whether the invitation is valid."""
     hostname: Id[str]
 
 
 HttpSecretKind = Literal["http", "sasl", "link", "session"]
-"""`http` and `sasl` are for programs. A `link` admits nobody, but can be exchanged once for a browser's `session`."""
+"""The kinds of HTTP secrets. `http` and `sasl` are for programs. A `link` admits nobody, but can be exchanged once for
+a browser's `session`.
+"""
 
 
 class HttpSecret(Value, frozen=True):
-    """What a server needs to recognise a secret."""
+    """The digest, user and kind of an HTTP secret, by which a server recognises the secret."""
 
     digest: Id[str]
     user: Id[Principal]
@@ -92,18 +100,22 @@ class HttpSecret(Value, frozen=True):
 
 
 class SetHttpSecret(Message, frozen=True):
-    """Operator: register a program's secret in place of the user's previous one. Answer: OperationResult."""
+    """An operator's request to register a program's secret in place of the user's previous one. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     digest: Id[str]
     user: Id[Principal]
     kind: Literal["http", "sasl"]
     valid_ms: int = 0
-    """0: until it is revoked."""
+    """The secret's lifetime; 0: until it is revoked."""
 
 
 class SignIn(Message, frozen=True):
-    """Register a link into the web page for the sender. Answer: OperationResult, whose `data` is the masters' URL."""
+    """A request to register a sign-in link to the web page for the sender. Answer: OperationResult, whose `data` is the
+    masters' URL.
+    """
 
     operation_id: Id[OperationId]
     digest: Id[str]
@@ -112,8 +124,9 @@ class SignIn(Message, frozen=True):
 
 
 class RevokeKeys(Message, frozen=True):
-    """Operator: remove keys, HTTP secrets and invitations; see RemoveKeys. The id of a user's key in a file bans that
-    key. Answer: OperationResult."""
+    """An operator's request to remove keys, HTTP secrets and invitations; see RemoveKeys. The id of a user's key in a
+    file bans that key. Answer: OperationResult.
+    """
 
     operation_id: Id[OperationId]
     name: Id[str]
@@ -145,7 +158,7 @@ class AccessRule(Value, frozen=True):
 
 
 class AccessTable(Value, frozen=True):
-    """All rules, ordered by name."""
+    """The cluster's access control table: all access rules, ordered by name."""
 
     rules: Few[AccessRule] = ()
     enforced: bool = False
@@ -153,7 +166,9 @@ class AccessTable(Value, frozen=True):
 
 
 class ChangeAccess(Message, frozen=True):
-    """Operator: add or replace `rules`, and delete the rules named in `removed`. Answer: OperationResult."""
+    """An operator's request to add or replace access `rules`, and to delete those named in `removed`. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     rules: Few[AccessRule] = ()
@@ -169,7 +184,7 @@ class RoleWeight(Value, frozen=True):
 
 
 class Teams(Value, frozen=True):
-    """Who may do what, and how much each role gets: all that a file of teams describes."""
+    """The content of a file of teams: the access table, and the roles' quotas, weights and time limits."""
 
     table: AccessTable = AccessTable()
     quotas: Many[Quota] = ()
@@ -178,8 +193,9 @@ class Teams(Value, frozen=True):
 
 
 class ApplyTeams(Message, frozen=True):
-    """Operator: replace the access table and all quotas, weights and time limits, or change nothing. Answer:
-    OperationResult."""
+    """An operator's request to replace the access table and all quotas, weights and time limits atomically. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     based_on: Id[str]
@@ -188,12 +204,12 @@ class ApplyTeams(Message, frozen=True):
     """Change nothing. The answer's `data` has a line for the objection that `force` would override, if there is
     one, and for each waiting job that the new limits would never let start."""
     force: bool
-    """As in UpdateQuotas."""
+    """Accept quotas that would otherwise be refused, as with `UpdateQuotas.force`."""
     teams: Teams
 
 
 class AuditLine(Value, frozen=True):
-    """One request that a leader has received."""
+    """An entry of the audit log: one request that a leader has received."""
 
     position: tuple[int, int]
     """The leader's term, and the request's number in that term."""
@@ -208,7 +224,9 @@ class AuditLine(Value, frozen=True):
 
 
 class OrderServed(Message, frozen=True):
-    """A master's port has answered a request itself. The master passes this on to the leader, for the audit log."""
+    """A message that reports a request which a master's port has answered itself. The master passes it on to the
+    leader, for the audit log.
+    """
 
     principal: Id[str]
     source: Id[str]
@@ -218,6 +236,8 @@ class OrderServed(Message, frozen=True):
 
 
 class ContainersEntered(Message, frozen=True):
-    """An agent reports requests to run a command in a container, attach to it or signal it, for the audit log."""
+    """A message in which an agent reports requests to run a command in a container, attach to it or signal it, for the
+    audit log.
+    """
 
     requests: Few[OrderServed]

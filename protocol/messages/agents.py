@@ -42,7 +42,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 
 class ExecutorReport(Value, frozen=True):
-    """A custom executor as its agent knows it."""
+    """An agent's description of one of its custom executors."""
 
     framework_id: Id[FrameworkId]
     executor: ExecutorInfo
@@ -51,7 +51,7 @@ class ExecutorReport(Value, frozen=True):
 
 
 class RegisterAgent(Message, frozen=True):
-    """Registers a new agent or, with an id, re-registers an agent with everything that it runs."""
+    """An agent's request to register with the leader or, with an id, to re-register with everything that it runs."""
 
     info: AgentInfo
     registration: Id[str]
@@ -74,19 +74,19 @@ class RegisterAgent(Message, frozen=True):
     time_us: int = 0
     """The send time, on the same clock as the histories in `tasks`. 0: unknown."""
     reports: int = -1
-    """As in Pong. -1: unknown, for example after the agent's restart."""
+    """The `number` of the last unsolicited RecalledTasks. -1: unknown, for example after the agent's restart."""
     resource_state: ResourceState | None = None
     """None: no operation has changed `info.resources`."""
     keys_digest: Id[str] = ""
-    """As in Pong."""
+    """The digest of the last UpdateKeys, as in Pong."""
     image_types: Few[Id[str]] = ()
     """The types of containers for which it answers LookUpImage."""
     saves_results: bool = False
     """Whether it answers Vacate."""
     has_unsaved_results: bool = False
-    """As in Pong."""
+    """Whether the agent has the only copy of declared output files."""
     key_id: Id[str] = ""
-    """Filled in by the leader: as in AgentRecord."""
+    """The agent's key, if that came from an invitation. The leader fills it in."""
     has_checkpoints: bool = False
     """Whether a CheckpointReport with parts follows."""
 
@@ -96,21 +96,23 @@ class RegistrationPart(Message, frozen=True):
     answers RegisterAgent, and each other one with RegistrationPartReceived."""
 
     attempt: int
-    """As in RegisterAgent."""
+    """The random number of the registration attempt, as in RegisterAgent."""
     offset_bytes: int
     data: Data
     is_last: bool = False
 
 
 class RecalledTasks(Message, frozen=True):
-    """Tasks that ended on this agent, newest first. Answer to RecallTasks; also sent unsolicited."""
+    """An agent's report to the leader of the tasks that have ended there, newest first. Answer to RecallTasks; also
+    sent unsolicited.
+    """
 
     agent_id: Id[AgentId]
     tasks: Many[TaskReport]
     before: int = 0
     """The cursor for the next RecallTasks; 0: there are no more tasks."""
     time_us: int = 0
-    """As in RegisterAgent."""
+    """The send time, on the same clock as the tasks' histories."""
     unasked: bool = False
     """The tasks' framework was removed before it could be notified."""
     number: int = 0
@@ -118,7 +120,7 @@ class RecalledTasks(Message, frozen=True):
 
 
 MAX_SLOW_STARTS = 100
-"""The causes that one agent reports."""
+"""The most causes of slow starts that one agent reports."""
 
 
 class SlowStart(Value, frozen=True):
@@ -134,7 +136,9 @@ class SlowStart(Value, frozen=True):
 
 
 class Pong(Message, frozen=True):
-    """The agent is alive. Answer to a Ping; also sent unsolicited when `conditions` change."""
+    """An agent's heartbeat to the leader, with its current status. Answer to a Ping; also sent unsolicited when
+    `conditions` change.
+    """
 
     agent_id: Id[AgentId]
     frameworks: All[Id[FrameworkId]] = ()
@@ -151,7 +155,7 @@ class Pong(Message, frozen=True):
     """The role, id and used bytes (or UNMEASURED) of its persistent volumes, if it enforces their sizes. A Pong is also
     sent when a volume's writer has ended, and when the volume has then been measured."""
     keys_digest: Id[str] = ""
-    """That of the last UpdateKeys; empty: this agent takes none."""
+    """The digest of the last UpdateKeys; empty: this agent takes none."""
     leaving: All[Id[FrameworkId]] = ()
     """Removed frameworks whose tasks are still stopping. A Pong is also sent when the last of one has stopped."""
     has_unsaved_results: bool = False
@@ -167,16 +171,18 @@ class Pong(Message, frozen=True):
 
 
 class Vacated(Message, frozen=True):
-    """The empty agent has saved all results that it can."""
+    """A drained agent's reply to the leader that it is empty, and has saved all results that it can."""
 
     emptied_us: int
-    """As in the Vacate that it answers."""
+    """When the leader found the agent empty, echoed from the Vacate."""
     problem: Text = ""
     """Whose output files are not saved, and why."""
 
 
 class KillTaken(Message, frozen=True):
-    """Confirms a KillTask with `killed_by`. The agent completes the kill even if the leader changes."""
+    """An agent's acknowledgement of a KillTask with `killed_by`. The agent completes the kill even if the leader
+    changes.
+    """
 
     framework_id: Id[FrameworkId]
     task_id: Id[TaskId]
@@ -186,7 +192,9 @@ class KillTaken(Message, frozen=True):
 
 
 class Registered(Message, frozen=True):
-    """The agent is registered under this id. After `ping_timeout_ms` without a Ping it looks for the leader again."""
+    """The leader's reply that an agent is registered under this id. After `ping_timeout_ms` without a Ping, the agent
+    looks for the leader again.
+    """
 
     agent_id: Id[AgentId]
     cluster_id: Id[ClusterId]
@@ -203,15 +211,15 @@ class Registered(Message, frozen=True):
     keeps_history: bool = False
     """Whether the agent should record its tasks for the history; see ReportHistory."""
     task_number: int = 0
-    """As in RunTasks."""
+    """The highest number that the leader has given a task so far, as in RunTasks."""
     admitted_us: int = 0
     """When the agent has joined, or last returned after being unreachable. Every leader names the same time."""
     cluster_release: Id[str] = str(FIRST_ROLLING)
-    """As in ClusterRecord. The agent stores nothing that this release cannot read."""
+    """The cluster's release, as in ClusterRecord. The agent stores nothing that this release cannot read."""
 
 
 class RegistrationPartReceived(Message, frozen=True):
-    """Asks for the next RegistrationPart."""
+    """The leader's acknowledgement of a part of an agent's registration, which asks for the next RegistrationPart."""
 
     attempt: int
     size_bytes: int
@@ -219,7 +227,9 @@ class RegistrationPartReceived(Message, frozen=True):
 
 
 class Vacate(Message, frozen=True):
-    """Repeated during a drain: warn the tasks in time, and save the results. Answer, once it is empty: Vacated."""
+    """The leader's request to a draining agent to warn its tasks in time and save their results. It is repeated during
+    the drain. Answer, once the agent is empty: Vacated.
+    """
 
     term: Term
     left_ms: int
@@ -231,14 +241,16 @@ class Vacate(Message, frozen=True):
 
 
 class UpdateAccess(Message, frozen=True):
-    """The access table has changed."""
+    """A message from the leader that gives an agent the changed access table."""
 
     term: Term
     table: AccessTable
 
 
 class UpdateKeys(Message, frozen=True):
-    """All users' public keys with their principals, and the cluster's own. The agent passes it to its port `keys`."""
+    """A message that gives an agent all users' public keys with their principals, and the cluster's own. The agent
+    passes it to its port `keys`.
+    """
 
     term: Term
     digest: Id[str]
@@ -248,13 +260,15 @@ class UpdateKeys(Message, frozen=True):
 
 
 class NoteRelease(Message, frozen=True):
-    """From an agent to its port `release`: the leader has named this `cluster_release`."""
+    """A message from an agent to its port `release`, with the `cluster_release` that the leader has named."""
 
     release: Id[str]
 
 
 class Ping(Message, frozen=True):
-    """Checks that an agent is alive. If `connected` is False, the agent must register again."""
+    """The leader's heartbeat, which checks that an agent is alive. If `connected` is False, the agent must register
+    again.
+    """
 
     term: Term
     connected: bool = True
@@ -266,14 +280,15 @@ class Ping(Message, frozen=True):
     is_in_doubt: bool = False
     """The leader misses the agent's last answer, or does not count it. Such a ping does not renew the agent's lease."""
     cluster_release: Id[str] = str(FIRST_ROLLING)
-    """As in ClusterRecord. An agent keeps the highest that it has heard."""
+    """The cluster's release, as in ClusterRecord. An agent keeps the highest that it has received."""
     asks_speed: bool = False
     """Some host seems slow, so every agent is to time a write, for comparison."""
 
 
 class RunTasks(Message, frozen=True):
-    """Launch these tasks of one framework. Acted on only if `term` is not older than one seen before, because the
-    newer leader may have given the same resources to other tasks."""
+    """The leader's request to an agent to launch tasks of one framework. Acted on only if `term` is not older than one
+    seen before, because the newer leader may have given the same resources to other tasks.
+    """
 
     term: Term
     framework_id: Id[FrameworkId]
@@ -283,28 +298,30 @@ class RunTasks(Message, frozen=True):
     resource_version: Id[str] = ""
     """The version of the agent's resources that the tasks were validated against. With another, they are dropped."""
     origin: LaunchOrigin | None = None
-    """Set if the leader keeps a history."""
+    """The leader's facts about the launch; set if the leader keeps a history."""
     secrets: Many[SecretValue] = ()
     """The secrets that the tasks name."""
     task_number: int = 0
     """The leader numbers its tasks in order, and has given none a higher number yet: see `Update.task_number`."""
     queued_indexes: Indexes = ()
-    """As in Launch."""
+    """The ranges of an array's indexes, each of which stands for a queued task, as in Launch."""
 
 
 class ReconcileTasks(Message, frozen=True):
-    """Asks an agent about unconfirmed tasks and executors. It reports an unknown task with a reliable DROPPED and an
-    unknown executor with ExecutorLost. Known ones need no answer: their updates are retried until acknowledged."""
+    """The leader's query to an agent about unconfirmed tasks and executors. The agent reports an unknown task with a
+    reliable DROPPED and an unknown executor with ExecutorLost. Known ones need no answer: their updates are retried
+    until acknowledged.
+    """
 
     term: Term
     tasks: Many[tuple[Id[FrameworkId], Id[TaskId]]] = ()
     executors: All[tuple[Id[FrameworkId], Id[ExecutorId]]] = ()
     task_number: int = 0
-    """As in RunTasks."""
+    """The highest number that the leader has given a task so far, as in RunTasks."""
 
 
 class RecallTasks(Message, frozen=True):
-    """A new leader requests an agent's ended tasks, so that it can answer frameworks and operators about them."""
+    """A new leader's request for an agent's ended tasks, so that it can answer frameworks and operators about them."""
 
     term: Term
     before: int = 0
@@ -312,7 +329,7 @@ class RecallTasks(Message, frozen=True):
 
 
 class KillTask(Message, frozen=True):
-    """Kill this task. `grace_ms` < 0: use the task's own grace period."""
+    """The leader's request to an agent to kill a task. `grace_ms` < 0: use the task's own grace period."""
 
     term: Term
     framework_id: Id[FrameworkId]
@@ -330,7 +347,7 @@ class KillTask(Message, frozen=True):
 
 
 class AcknowledgeUpdate(Message, frozen=True):
-    """The framework has acknowledged this update."""
+    """A message from the leader to an agent that the framework has acknowledged a status update."""
 
     framework_id: Id[FrameworkId]
     task_id: Id[TaskId]
@@ -338,7 +355,9 @@ class AcknowledgeUpdate(Message, frozen=True):
 
 
 class LookUpImage(Message, frozen=True):
-    """Ask the image's registry for its digest, as a launch of `principal` in `role` would. Answer: ImageLookedUp."""
+    """The leader's request to an agent to look up an image's digest in its registry, as a launch of `principal` in
+    `role` would. Answer: ImageLookedUp.
+    """
 
     term: Term
     lookup_id: Id[str]
@@ -347,21 +366,23 @@ class LookUpImage(Message, frozen=True):
     container: ContainerSpec
     secrets: Few[SecretValue] = ()
     pulls: bool = False
-    """As in FindDigest. The request is then repeated until it has an answer."""
+    """Whether to pull the image onto the host instead, as in FindDigest. The request is then repeated until it has an
+    answer.
+    """
     user: Id[str] = ""
     known_digest: Id[str] = ""
-    """As in ResolveImage."""
+    """The digest that the job has now, as in ResolveImage."""
 
 
 class ShutdownFramework(Message, frozen=True):
-    """The framework was removed: terminate its tasks and executors on this agent."""
+    """The leader's request to an agent to terminate the tasks and executors of a removed framework."""
 
     term: Term
     framework_id: Id[FrameworkId]
 
 
 class ShutdownExecutor(Message, frozen=True):
-    """Terminate one executor of a framework; see StopExecutor."""
+    """The leader's request to an agent to terminate one executor of a framework; see StopExecutor."""
 
     term: Term
     framework_id: Id[FrameworkId]
@@ -371,7 +392,9 @@ class ShutdownExecutor(Message, frozen=True):
 
 
 class ShutdownAgent(Message, frozen=True):
-    """The agent is rejected (marked gone, wrong cluster, duplicate work directory). It logs `text` and exits."""
+    """The leader's message that rejects an agent (marked gone, wrong cluster, duplicate work directory). The agent logs
+    `text` and exits.
+    """
 
     text: Text
     end_tasks: bool = False
@@ -379,23 +402,26 @@ class ShutdownAgent(Message, frozen=True):
 
 
 class OpenTunnel(Message, frozen=True):
-    """A peer that cannot reach the agent's host waits at the sender's port. The agent connects there, shows `token`,
-    and joins the connection to `port` of its own host; see transport/routing/tunnels.py. No answer."""
+    """A request to an agent to open a reverse tunnel for a peer that cannot reach its host, and waits at the sender's
+    port. The agent connects there, shows `token`, and joins the connection to `port` of its own host; see
+    transport/routing/tunnels.py. No answer.
+    """
 
     token: Annotated[str, Meta(max_length=32)]
     port: int
 
 
 class AskEndpoints(Message, frozen=True):
-    """Agent: asks for a service's endpoints, as the owner of a framework with a task on this agent may see them.
-    Answer: ServiceEndpoints."""
+    """An agent's query for a service's endpoints, as the owner of a framework with a task on this agent may see them.
+    Answer: ServiceEndpoints.
+    """
 
     framework_id: Id[FrameworkId]
     service: Id[str]
 
 
 class ServiceEndpoints(Message, frozen=True):
-    """The leader's answer to AskEndpoints."""
+    """The leader's reply to an agent with the endpoints of a service. It answers AskEndpoints."""
 
     framework_id: Id[FrameworkId]
     service: Id[str]
@@ -403,22 +429,25 @@ class ServiceEndpoints(Message, frozen=True):
     """The rows of the query `endpoints`, as a JSON list."""
     term: Term
     round: int
-    """That of the leader's latest AskKnownPorts, when it made the rows."""
+    """The round of the leader's latest AskKnownPorts when it made the rows."""
 
 
 class AskKnownPorts(Message, frozen=True):
-    """Which of these ports of a service does a task on the agent still know? From now on, the agent ignores the
-    ServiceEndpoints of earlier rounds. Answer: KnownPorts."""
+    """The leader's query to an agent: which of a service's ports a task there still knows. From now on, the agent
+    ignores the ServiceEndpoints of earlier rounds. Answer: KnownPorts.
+    """
 
     term: Term
     round: int
     owner: Text
     addresses: Many[Text]
-    """Both as in GivenPortsRecord."""
+    """The ports in question, each as `HOST:PORT`. This and the service are written as in GivenPortsRecord."""
 
 
 class KnownPorts(Message, frozen=True):
-    """The agent's answer to AskKnownPorts, whose fields it has, without the addresses that no task knows."""
+    """An agent's reply with those ports of a service that its tasks still know. Its fields are those of
+    AskKnownPorts.
+    """
 
     term: Term
     round: int

@@ -15,12 +15,14 @@ import msgspec
 
 
 class Message(msgspec.Struct, frozen=True, tag=True, tag_field="t", omit_defaults=True, gc=False):
-    """Data sent between two actors. Subclasses are declared only in this package."""
+    """The base class of the messages that actors send to each other. Subclasses are declared only in this package."""
 
 
 class Record(msgspec.Struct, frozen=True, tag=True, tag_field="t", omit_defaults=True, gc=False):
-    """Data that an actor persists. A record from a newer version stops the reader, which never guesses its meaning."""
+    """The base class of the records that an actor persists. A record from a newer version stops the reader, which never
+    guesses its meaning.
+    """
 
 
 class Value(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """A part of a message or record; never sent alone."""
+    """The base class of the structures inside a message or record, which are never sent alone."""

@@ -1,4 +1,6 @@
-"""The folders that attempts inherit from one another. actors/master_parts/state/checkpoint_rules.py has the rules."""
+"""Messages about checkpoints: the folders that a task's attempts inherit from one another.
+actors/master_parts/state/checkpoint_rules.py has the rules.
+"""
 
 import hashlib
 
@@ -9,13 +11,15 @@ from mesos_actor.protocol.messages.operations import TransferReport, VolumeDirec
 from mesos_actor.protocol.messages.values.commands import Checkpoint
 
 ROLE = "-checkpoints"
-"""The folders lie among the volumes, under this name, which no role can have."""
+"""The pseudo-role under which checkpoint folders are stored among the volumes. No real role can have this name."""
 LIVE = "live"
-"""The version of the directory that tasks use. So its path is the same in every attempt."""
+"""The version name of the checkpoint directory that tasks use. So its path is the same in every attempt."""
 HOSTS_QUERY = "checkpoints/hosts"
-"""Has one row, with a `text`, if the cluster's hosts cannot keep a checkpoint."""
+"""The query that asks whether the cluster's hosts can keep a checkpoint. If not, it has one row, with a `text`."""
 QUERY = "checkpoints/find"
-"""Its `match` has `framework_id`, `role` and `checkpoint`, which is a `Checkpoint` as JSON. Its row is a `Finding`."""
+"""The query that asks whether an attempt can get its checkpoint. Its `match` has `framework_id`, `role` and
+`checkpoint`, which is a `Checkpoint` as JSON. Its row is a `Finding`.
+"""
 
 
 def key_of(role: str, line: str) -> str:
@@ -24,12 +28,12 @@ def key_of(role: str, line: str) -> str:
 
 
 def directory_of(key: str, version: str = LIVE) -> VolumeDirectory:
-    """Return one of the directories of a line."""
+    """Return the checkpoint directory of this version for a line of attempts."""
     return VolumeDirectory(ROLE, key, version)
 
 
 class Writer(Value, frozen=True):
-    """The task for which a folder was made."""
+    """The identity of the task for which a checkpoint folder was made."""
 
     framework_id: Id[FrameworkId]
     task_id: Id[TaskId]
@@ -37,25 +41,27 @@ class Writer(Value, frozen=True):
     user: Text
     """Its Unix user; empty: the agent's."""
     is_rank: bool = False
-    """A rank that has finished runs again if another rank does not."""
+    """Whether the task is a rank of a gang. A rank that has finished runs again if another rank does not."""
 
 
 class HeldPart(Value, frozen=True):
-    """A complete folder on an agent's disk: what the attempt `number` of the line `key` has left on `origin`."""
+    """A complete checkpoint folder on an agent's disk: what the attempt `number` of the line `key` has left on
+    `origin`.
+    """
 
     key: Id[str]
     number: int
     origin: Id[AgentId]
     writer: Writer
     version: Id[str] = LIVE
-    """Of its directory. A copy that a drained host has given up is not LIVE."""
+    """The version of the part's directory. A copy that a drained host has given up is not LIVE."""
     has_finished: bool = False
     released_us: int = 0
     """Since when no job has needed it; 0: one does."""
 
 
 class CheckpointRecord(Record, frozen=True):
-    """An agent's key `checkpoint/<key>`: all its directories of one line."""
+    """An agent's record of its checkpoint directories for one line of attempts, under the key `checkpoint/<key>`."""
 
     key: str
     parts: tuple[HeldPart, ...] = ()
@@ -72,11 +78,13 @@ class HeldLaunch(Value, frozen=True):
 
 
 class CheckpointReport(Message, frozen=True):
-    """Agent to leader: all that it has of checkpoints. Sent after changes, at intervals, and for CheckpointSteps."""
+    """An agent's report to the leader of all checkpoints that it holds, and of the launches that wait for one. Sent
+    after changes, at intervals, and for CheckpointSteps.
+    """
 
     sent_us: int
     round: int
-    """That of the last CheckpointSteps of this leader."""
+    """The round of the last CheckpointSteps from this leader."""
     parts: Many[HeldPart] = ()
     in_use: Many[Id[str]] = ()
     """The keys whose LIVE directory a container has, or is about to get."""
@@ -85,7 +93,7 @@ class CheckpointReport(Message, frozen=True):
 
 
 class CopyStep(Value, frozen=True):
-    """Go on with one side of the copy of a part, given the other side's last report."""
+    """An instruction to an agent to continue its side of copying a checkpoint, with the other side's last report."""
 
     part: HeldPart
     is_source: bool
@@ -95,7 +103,9 @@ class CopyStep(Value, frozen=True):
 
 
 class LaunchStep(Value, frozen=True):
-    """What to do with the held launches of one attempt. With neither `error` nor `versions`, they wait for `text`."""
+    """An instruction to an agent for the launches of one attempt that wait for their checkpoint. With neither `error`
+    nor `versions`, they wait for `text`.
+    """
 
     key: Id[str]
     number: int
@@ -106,7 +116,9 @@ class LaunchStep(Value, frozen=True):
 
 
 class CheckpointSteps(Message, frozen=True):
-    """Leader to agent: all that is to be done now. A copy that is not named any more is given up."""
+    """The leader's message to an agent with all work on checkpoints that is due now. A copy that is not named any more
+    is given up.
+    """
 
     term: Term
     round: int
@@ -121,8 +133,10 @@ class CheckpointSteps(Message, frozen=True):
 
 
 class MergeDirectories(Message, frozen=True):
-    """To the port `volumes`: add the files of `sources` to `target`, which is created if necessary, and write that to
-    disk. Of two files with one name, the newer stays. The sources do not change. Answer: DirectoriesMerged."""
+    """A request to the port `volumes` to add the files of `sources` to `target`, which is created if necessary, and
+    write that to disk. Of two files with one name, the newer stays. The sources do not change. Answer:
+    DirectoriesMerged.
+    """
 
     target: VolumeDirectory
     sources: tuple[VolumeDirectory, ...]
@@ -131,17 +145,17 @@ class MergeDirectories(Message, frozen=True):
 
 
 class DirectoriesMerged(Message, frozen=True):
-    """The merge into `target` is on disk, unless there is an `error`."""
+    """The reply that a merge of directories into `target` is on disk, unless there is an `error`."""
 
     target: VolumeDirectory
     error: str = ""
 
 
 class Finding(Value, frozen=True):
-    """Whether the next attempt of a line can get its checkpoint now."""
+    """The result of a query whether a task's next attempt can get its checkpoint now."""
 
     problem: str = ""
-    """Why it cannot; empty if it can."""
+    """Why the attempt cannot get its checkpoint; empty if it can."""
     is_final: bool = False
     """Whether waiting cannot help."""
     source: str = ""

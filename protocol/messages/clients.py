@@ -35,7 +35,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 
 class Needs(msgspec.Struct, frozen=True):
-    """What one task needs of the cluster."""
+    """The requirements of one task, such as resources, ports and constraints, for checking whether any host fits it."""
 
     role: Id[Role]
     resources: Resources
@@ -47,7 +47,7 @@ class Needs(msgspec.Struct, frozen=True):
     together: int = 1
     """How many such tasks must run at once, as a gang."""
     needs_lasting_host: bool = False
-    """As in Demand."""
+    """Whether no ephemeral host will do, as in Demand."""
 
     @classmethod
     def of(cls, demand: Demand) -> Self:
@@ -74,16 +74,17 @@ class Needs(msgspec.Struct, frozen=True):
 
 
 class TimeRequest(msgspec.Struct, frozen=True):
-    """Asks which time limit a task gets. The answer is one row with `time_limit_ms` and `refusal`, which is empty if
-    that limit is allowed; or no row if the operator has set no limits."""
+    """A query for the time limit that a task would get. The answer is one row with `time_limit_ms` and `refusal`, which
+    is empty if that limit is allowed; or no row if the operator has set no limits.
+    """
 
     QUERY: ClassVar[str] = "time-limits/verdict"
 
     needs: Needs
     limit_ms: Annotated[int, msgspec.Meta(ge=0)] | None = None
-    """0: for ever. None: the default."""
+    """The requested time limit. 0: for ever. None: the default."""
     partitions: Few[Id[str]] = ()
-    """Those that a Slurm job has chosen. Otherwise they follow from `needs`."""
+    """The partitions that a Slurm job has chosen. Otherwise they follow from `needs`."""
     framework_id: Id[FrameworkId] = FrameworkId("")
     """The job whose limit is to change. Its role counts, and the hosts of its running tasks."""
 
@@ -93,7 +94,7 @@ class TimeRequest(msgspec.Struct, frozen=True):
 
 
 class SetRoleWeight(Message, frozen=True):
-    """Operator: set a role's weight, in thousandths. Answer: OperationResult."""
+    """An operator's request to set a role's weight, in thousandths. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     role: Id[Role]
@@ -101,16 +102,18 @@ class SetRoleWeight(Message, frozen=True):
 
 
 class MarkAgentGone(Message, frozen=True):
-    """Operator: mark this agent as permanently gone. Answer: OperationResult."""
+    """An operator's request to mark an agent as permanently gone. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     agent_id: Id[AgentId]
     lose: Few[Id[str]] | None = None
-    """As in Drain: the request is refused if it would destroy anything else. None: no check, as in Mesos."""
+    """The data that may be destroyed, as in Drain. The request is refused if it would destroy anything else. None: no
+    check, as in Mesos.
+    """
 
 
 class KillByOperator(Message, frozen=True):
-    """Operator: kill this task, regardless of its framework. Answer: OperationResult."""
+    """An operator's request to kill a task, regardless of its framework. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     task_id: Id[TaskId]
@@ -119,10 +122,11 @@ class KillByOperator(Message, frozen=True):
 
 
 class ResolveImage(Message, frozen=True):
-    """Client: which digest does this image's tag name, for a task with this role and these constraints? Answer:
-    OperationResult, whose `data` is the digest. If the registry denies the tag, `text` says so instead. While both
-    are empty, repeat the request. For an image that is named by its digest, the paths that it declares with VOLUME
-    follow in `data`, each after a NUL."""
+    """A client's request to resolve an image's tag to its digest, for a task with this role and these constraints.
+    Answer: OperationResult, whose `data` is the digest. If the registry denies the tag, `text` says so instead. While
+    both are empty, repeat the request. For an image that is named by its digest, the paths that it declares with VOLUME
+    follow in `data`, each after a NUL.
+    """
 
     operation_id: Id[OperationId]
     role: Id[Role]
@@ -140,27 +144,32 @@ class Instruct(Message, frozen=True):
     framework_id: Id[FrameworkId]
     data: Data
     addition: Id[str] = ""
-    """As in SubmitJob."""
+    """A key of the job that is new in the sender's release, as in SubmitJob."""
     release: Id[str] = ""
-    """As in SubmitJob."""
+    """With an `addition`, the sender's release."""
 
 
 class TakeOverJob(Message, frozen=True):
-    """Makes the sender the owner of a service or cron job of its team, whose owner has lost the role. Answer:
-    OperationResult."""
+    """A request to make the sender the owner of a service or cron job of its team, whose owner has lost the role.
+    Answer: OperationResult.
+    """
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
 
 
 class ReleaseRestored(Message, frozen=True):
-    """Lets the batches and cron jobs go on that a restore holds. Answer: OperationResult."""
+    """A request to resume the batches and cron jobs that are held after a restore from a backup. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
 
 
 class FinishUpgrade(Message, frozen=True):
-    """Ends the way back to the release before `release`, which all masters must run. Answer: OperationResult."""
+    """A request to finish the upgrade to `release`, which all masters must run, and so to rule out a rollback. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     release: Id[str]
@@ -198,10 +207,12 @@ ChangeRequest = (
 
 
 class OnBehalf(Message, frozen=True):
-    """A gateway's client sends a request. The leader authorizes and audits it as one of `principal`, and answers it."""
+    """A request that a gateway forwards for its client. The leader authorizes and audits it as one of `principal`, and
+    answers it.
+    """
 
     operation_id: Id[OperationId]
-    """The same as in `order`."""
+    """The operation id of the forwarded request in `order`."""
     principal: Id[Principal]
     client: Id[str]
     """The client's IP address."""

@@ -36,26 +36,31 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 
 class Lease(Value, frozen=True):
-    """Until when the leader will not give the host up, and so will not run the host's tasks elsewhere."""
+    """An agent's lease: the time until which the leader will not give the host up, nor run the host's tasks
+    elsewhere.
+    """
 
     admitted_us: int
     """`Registered.admitted_us`. Once that has changed, the launches of the earlier leases never start."""
     until_us: int
-    """On the agent's clock."""
+    """The end of the lease, on the agent's clock."""
     renewed_us: int = 0
     """When the agent has got it. A later lease replaces an earlier one, even if it is shorter."""
 
 
 class RenewLease(Message, frozen=True):
-    """Extends the lease of the launches that have not started yet. Has no answer."""
+    """An agent's message to its containerizer that extends the lease of the launches that have not started yet. Has no
+    answer.
+    """
 
     lease: Lease
 
 
 class LaunchContainer(Message, frozen=True):
-    """Create the sandbox, fetch the URIs and start the `command` in a new session, with its `resources` and `env`.
-    Answer: ContainerStarted or ContainerFailed, then ContainerExited. If the id is already known, the answer is that
-    container's current state."""
+    """An agent's request to its containerizer to create the sandbox, fetch the URIs and start the `command` in a new
+    session, with its `resources` and `env`. Answer: ContainerStarted or ContainerFailed, then ContainerExited. If the
+    id is already known, the answer is that container's current state.
+    """
 
     container_id: ContainerId
     framework_id: FrameworkId
@@ -128,21 +133,26 @@ class LaunchContainer(Message, frozen=True):
 
 
 class UpdateContainer(Message, frozen=True):
-    """Change a running container's resources and limits; an executor's grow and shrink with its tasks. Has no answer,
-    and is ignored if the container has exited. If the new limits cannot be enforced, the container is killed with
-    limitation `update`. A memory limit below current usage is not applied.
-    (Mesos: Containerizer::update and src/slave/slave.cpp, which destroys a container that cannot be updated)"""
+    """An agent's request to change a running container's resources and limits; an executor's grow and shrink with its
+    tasks. Has no answer, and is ignored if the container has exited. If the new limits cannot be enforced, the
+    container is killed with limitation `update`. A memory limit below current usage is not applied. (Mesos:
+    Containerizer::update and src/slave/slave.cpp, which destroys a container that cannot be updated)
+    """
 
     container_id: ContainerId
     resources: Resources
     limits: TaskLimits = NO_LIMITS
     closed_ports: tuple[tuple[int, int], ...] = ()
     team_name: str = ""
-    """These two replace the launch's, which a restarted agent's containerizer does not know."""
+    """The container's team. This and the field before replace the launch's, which a restarted agent's containerizer
+    does not know.
+    """
 
 
 class KillContainer(Message, frozen=True):
-    """Send `Command.stop_signal`, and KILL to all processes after the grace period. A repeat can only shorten it."""
+    """An agent's request to kill a container: `Command.stop_signal` first, and KILL to all processes after the grace
+    period. A repeat can only shorten it.
+    """
 
     container_id: ContainerId
     grace_ms: int
@@ -153,7 +163,9 @@ class KillContainer(Message, frozen=True):
 
 
 class ForgetContainer(Message, frozen=True):
-    """The agent has persisted the exit status; the containerizer may drop its own record of it."""
+    """A message that lets the containerizer drop its record of a container, whose exit status the agent has
+    persisted.
+    """
 
     container_id: ContainerId
 
@@ -168,7 +180,9 @@ class KnownSandbox(Value, frozen=True):
 
 
 class RecoverContainers(Message, frozen=True):
-    """Lists the containers expected after a start; any other is killed as an orphan. Answer: ContainersRecovered."""
+    """An agent's request to recover the containers that it expects after a start. Any other is killed as an orphan.
+    Answer: ContainersRecovered.
+    """
 
     container_ids: tuple[ContainerId, ...]
     executors: tuple[ContainerId, ...] = ()
@@ -177,7 +191,7 @@ class RecoverContainers(Message, frozen=True):
 
 
 class MeasureContainers(Message, frozen=True):
-    """Requests the resource usage of containers. Answer: ContainerUsage."""
+    """A request for the resource usage of containers. Answer: ContainerUsage."""
 
     container_ids: tuple[ContainerId, ...]
     operation_id: OperationId = OperationId("")
@@ -187,7 +201,7 @@ class MeasureContainers(Message, frozen=True):
 
 
 class FetchState(enum.StrEnum):
-    """Whether a start waits for an image, a download or a workdir, and whether bytes arrive."""
+    """The state of the image pull, download or workdir for which a start waits: none, advancing or stalled."""
 
     NONE = ""
     ADVANCING = "advancing"
@@ -195,7 +209,9 @@ class FetchState(enum.StrEnum):
 
 
 class FindDigest(Message, frozen=True):
-    """Find the digest that this launch would pull, and launch nothing. Answer: ImageLookedUp, with its container id."""
+    """A request to the containerizer to find the image digest that a launch would pull, without launching. Answer:
+    ImageLookedUp, with its container id.
+    """
 
     launch: LaunchContainer
     pulls: bool = False
@@ -203,24 +219,25 @@ class FindDigest(Message, frozen=True):
     is_repeat: bool = False
     """The leader still waits for this pull. The answer, if any, has the pull's progress."""
     known_digest: Id[str] = ""
-    """As in ResolveImage."""
+    """The digest that the job has now, as in ResolveImage."""
 
 
 class PullImage(Message, frozen=True):
-    """Service: get an image onto a host that runs a task of the service. Answer: OperationResult, at once. While its
-    reason is `pending` or `advancing`, repeat the request; the text has the progress. `unsupported`: the host runs no
-    such image. `failed`: the pull has."""
+    """A service's request to pull an image onto a host that runs a task of the service. Answer: OperationResult, at
+    once. While its reason is `pending` or `advancing`, repeat the request; the text has the progress. `unsupported`:
+    the host runs no such image. `failed`: the pull has failed.
+    """
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
     container: ContainerSpec
     user: Id[str] = ""
-    """As in Command. An image on the host's disk is read with this user's rights."""
+    """The Unix user, as in Command. An image on the host's disk is read with this user's rights."""
 
 
 class ImageLookedUp(Message, frozen=True):
-    """An image's digest, or why it is not known. The agent passes it on to the leader."""
+    """The reply to an image lookup: the digest, or why it is not known. The agent passes it on to the leader."""
 
     lookup_id: Id[str]
     digest: Id[str] = ""
@@ -235,7 +252,7 @@ class ImageLookedUp(Message, frozen=True):
 
 
 class ImageFacts(Value, frozen=True):
-    """What the agent must know about a container's image."""
+    """The facts about a container's image that the agent needs: its health check, and its unmounted data paths."""
 
     check: Check | None = None
     """The image's HEALTHCHECK, unless the task has turned it off."""
@@ -244,7 +261,9 @@ class ImageFacts(Value, frozen=True):
 
 
 class ContainerStarted(Message, frozen=True):
-    """The command runs as this process. Docker Engine tells the pid 0 if the command has ended already."""
+    """The containerizer's report that a command has started, with its pid. Docker Engine gives the pid 0 if the command
+    has ended already.
+    """
 
     container_id: ContainerId
     pid: int
@@ -262,17 +281,21 @@ class SlowContainer(Value, frozen=True):
 
 
 class ReportSlowStarts(Message, frozen=True):
-    """All starts that hang in the containerizer `source`. Sent when they change, and replaces its last report."""
+    """A report to the agent of all starts that hang in the containerizer `source`. Sent when they change, and replaces
+    its last report.
+    """
 
     source: str
     containers: tuple[SlowContainer, ...]
 
 
 class ContainerFailed(Message, frozen=True):
-    """The command never ran. `reason`: `fetch` (a URI), `sandbox` (directory, file), `spawn` (exec failed, or a limit
-    cannot be enforced), `full` (disk full), `fetch-full` (disk full while fetching), `processors` (too few left to pin,
-    or none left to share), `host` (the host cannot launch anything now), `port` (its `port` is in use), `expired`
-    (the host lost touch with the leader during the launch), `checkpoint` (its checkpoint has not arrived)."""
+    """The containerizer's report that a launch has failed before the command ran. `reason`: `fetch` (a URI), `sandbox`
+    (directory, file), `spawn` (exec failed, or a limit cannot be enforced), `full` (disk full), `fetch-full` (disk full
+    while fetching), `processors` (too few left to pin, or none left to share), `host` (the host cannot launch anything
+    now), `port` (its `port` is in use), `expired` (the host lost touch with the leader during the launch), `checkpoint`
+    (its checkpoint has not arrived).
+    """
 
     container_id: ContainerId
     reason: str
@@ -281,8 +304,9 @@ class ContainerFailed(Message, frozen=True):
 
 
 class ContainerExited(Message, frozen=True):
-    """The command's process and all its descendants have exited. If exit status and signal are both None, the status is
-    unknown and `text` explains why. Repeated until ForgetContainer."""
+    """The containerizer's report that a command's process and all its descendants have exited. If exit status and
+    signal are both None, the status is unknown and `text` explains why. Repeated until ForgetContainer.
+    """
 
     container_id: ContainerId
     exit_status: int | None = None
@@ -314,7 +338,9 @@ class RecoveredContainer(Value, frozen=True):
 
 
 class ContainersRecovered(Message, frozen=True):
-    """The state of each requested container. Containers that never started or are unknown are omitted."""
+    """The containerizer's reply after a restart, with the state of each requested container. Containers that never
+    started or are unknown are omitted.
+    """
 
     containers: tuple[RecoveredContainer, ...]
 
@@ -332,7 +358,7 @@ class Usage(Value, frozen=True):
     memory_peak_bytes: int = 0
     """The most memory that was in use so far, also between two measurements."""
     memory_limit_bytes: int = 0
-    """0: none. This field and those below are also 0 if not measured, for example without cgroups."""
+    """The memory limit; 0: none. This field and those below are also 0 if not measured, for example without cgroups."""
     cpus_limit_milli: int = 0
     throttled_ms: int = 0
     """Time throttled by the CPU limit."""
@@ -347,13 +373,13 @@ class Usage(Value, frozen=True):
     disk_bytes: int = 0
     """The sandbox's size at the last measurement. 0 without a disk limit, because it is then not measured."""
     disk_limit_bytes: int = 0
-    """0: none."""
+    """The sandbox's disk limit; 0: none."""
     orphans_cpu_time_ms: int = 0
     """Without cgroups: the CPU time of the detached processes whose container is unknown, and may be this one."""
 
 
 class ContainerUsage(Message, frozen=True):
-    """The resource usage of the requested containers. Those that no longer exist are omitted."""
+    """A reply with the resource usage of the requested containers. Those that no longer exist are omitted."""
 
     usages: tuple[Usage, ...]
     operation_id: OperationId = OperationId("")
@@ -363,11 +389,13 @@ class ContainerUsage(Message, frozen=True):
 
 
 MAX_OTHERS = 64
+"""The most further files that one ReadFile may ask for."""
 
 
 class ReadFile(Message, frozen=True):
-    """Read part of a file in a container's sandbox. `path` is relative to the sandbox (`stdout`, `stderr`, `out/x`) and
-    must not leave it. Answer: FileData."""
+    """A request to read part of a file in a container's sandbox. `path` is relative to the sandbox (`stdout`, `stderr`,
+    `out/x`) and must not leave it. Answer: FileData.
+    """
 
     container_id: Id[ContainerId]
     framework_id: Id[FrameworkId]
@@ -391,7 +419,9 @@ class ReadFile(Message, frozen=True):
 
 
 class OutputConsumed(Message, frozen=True):
-    """An agent tells its containerizer's watch of a `ReadFile.consumed_bytes`. There is no answer."""
+    """An agent's message to its containerizer that says how much of a task's output the attached reader has consumed.
+    There is no answer.
+    """
 
     container_id: ContainerId
     stream: str
@@ -399,17 +429,18 @@ class OutputConsumed(Message, frozen=True):
 
 
 REMOVED = "its sandbox is not there any more"
-"""How the error of the `FileProblem` "removed" begins."""
+"""The beginning of the error text for a sandbox that was removed (the `FileProblem` "removed")."""
 NOT_SAVED = "it is lost with its host; the masters have no copy"
-"""The leader's error for what is not among the saved results."""
+"""The leader's error text for a file that is not among the saved results."""
 STDIN = "stdin"
 """The path of a command's standard input."""
 
 
 class WriteFile(Message, frozen=True):
-    """Write to the standard input of a command launched with `Command.input`. Only its framework's principal may write.
-    Bytes that do not fit in the pipe must be sent again; bytes already written are skipped. Answer: FileData without
-    data, with the total written so far in `size_bytes`."""
+    """A request to write to the standard input of a command launched with `Command.input`. Only its framework's
+    principal may write. Bytes that do not fit in the pipe must be sent again; bytes already written are skipped.
+    Answer: FileData without data, with the total written so far in `size_bytes`.
+    """
 
     container_id: Id[ContainerId]
     framework_id: Id[FrameworkId]
@@ -475,7 +506,9 @@ MAX_LISTINGS = 100
 
 
 class ListFiles(Message, frozen=True):
-    """Lists a directory in a sandbox, or describes one file. Authorized like ReadFile. Answer: FileList."""
+    """A request to list a directory in a sandbox, or to describe one file. Authorized like ReadFile. Answer:
+    FileList.
+    """
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -485,7 +518,7 @@ class ListFiles(Message, frozen=True):
     after: Id[str] = ""
     """The `next` of the previous page."""
     agent_id: Id[AgentId] = AgentId("")
-    """As in ReadFile."""
+    """The agent from whose saved results the leader answers, as in ReadFile."""
 
 
 class FileList(Message, frozen=True):
@@ -501,13 +534,13 @@ class FileList(Message, frozen=True):
 
 
 class AddSamples(Message, frozen=True):
-    """Adds a point to each container's curve. There is no answer."""
+    """A message that adds a sample of resource use to each container's curve. There is no answer."""
 
     samples: tuple[UseSample, ...]
 
 
 class Removal(Value, frozen=True):
-    """When and why an agent has removed a sandbox."""
+    """The time and cause of a sandbox's removal by its agent."""
 
     container_id: Id[ContainerId]
     removed_s: int = 0
@@ -517,8 +550,9 @@ class Removal(Value, frozen=True):
 
 
 class FindRemovals(Message, frozen=True):
-    """Asks an agent which of a job's sandboxes it no longer has. Answer: RemovalsFound. The leader answers too, only
-    with the time for which the masters keep saved results."""
+    """A query to an agent for those sandboxes of a job that it has removed. Answer: RemovalsFound. The leader answers
+    too, only with the time for which the masters keep saved results.
+    """
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -526,7 +560,9 @@ class FindRemovals(Message, frozen=True):
 
 
 class RemovalsFound(Message, frozen=True):
-    """The sandboxes that are gone. The others stay for `kept_ms` after their tasks' ends, unless the disk fills."""
+    """A reply that lists a job's removed sandboxes. The others stay for `kept_ms` after their tasks' ends, unless the
+    disk fills.
+    """
 
     operation_id: Id[OperationId]
     removals: Few[Removal] = ()
@@ -534,8 +570,9 @@ class RemovalsFound(Message, frozen=True):
 
 
 class ResultsFetched(Message, frozen=True):
-    """A job's owner has the output files of these containers, so a full disk may take their sandboxes like any others.
-    Answer: FetchNoted."""
+    """A message to an agent that a job's owner has fetched the output files of these containers, so a full disk may
+    take their sandboxes like any others. Answer: FetchNoted.
+    """
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -543,25 +580,26 @@ class ResultsFetched(Message, frozen=True):
 
 
 class FetchNoted(Message, frozen=True):
-    """The agent has received a ResultsFetched."""
+    """An agent's acknowledgement that a job's output files were fetched. It answers ResultsFetched."""
 
     operation_id: Id[OperationId]
 
 
 class CollectGarbage(Message, frozen=True):
-    """Remove the sandboxes whose containers ended at least `max_age_ms` ago (Mesos: --gc_delay). `keep` are never
-    touched. Answer: GarbageCollected."""
+    """A request to remove the sandboxes whose containers ended at least `max_age_ms` ago (Mesos: --gc_delay). `keep`
+    are never touched. Answer: GarbageCollected.
+    """
 
     max_age_ms: int
     keep: tuple[ContainerId, ...] = ()
     frameworks: tuple[FrameworkId, ...] = ()
-    """Those whose owners the agent remembers."""
+    """The frameworks whose owners the agent remembers."""
     unfetched: tuple[ContainerId, ...] = ()
-    """As in MakeRoom, for the headroom that a collection keeps free."""
+    """The sandboxes with the only copy of declared output files, which are not removed just for headroom."""
 
 
 class GarbageCollected(Message, frozen=True):
-    """Reports the removed sandboxes."""
+    """The reply to a garbage collection, with the removed sandboxes."""
 
     removed: tuple[ContainerId, ...]
     failed: int = 0
@@ -573,7 +611,7 @@ class GarbageCollected(Message, frozen=True):
 
 
 class MakeRoom(Message, frozen=True):
-    """Make space on the disk by the rules of protocol/retention.py. `keep` are in use. Answer: RoomMade."""
+    """A request to free disk space by the rules of protocol/retention.py. `keep` are in use. Answer: RoomMade."""
 
     wanted: int
     """How much shall be free: bytes, or inodes with `counts_inodes`. For a launch, this is only an upper bound."""
@@ -589,7 +627,7 @@ class MakeRoom(Message, frozen=True):
 
 
 class RoomMade(Message, frozen=True):
-    """Reports the removed sandboxes, or the container that the agent must kill."""
+    """The reply to a request for disk space: the removed sandboxes, or the container that the agent must kill."""
 
     removed: tuple[ContainerId, ...] = ()
     has_freed: bool = False
@@ -598,7 +636,7 @@ class RoomMade(Message, frozen=True):
 
 
 class ReportCondition(Message, frozen=True):
-    """Reports a problem with this host; an empty `text` clears it. The agent forwards it; see Condition."""
+    """A port's report of a problem with its host; an empty `text` clears it. The agent forwards it; see Condition."""
 
     kind: str
     text: str = ""
@@ -609,7 +647,9 @@ class ReportCondition(Message, frozen=True):
 
 
 class DiskSpace(Message, frozen=True):
-    """Reports whether the work directory's file system is full. Sent on each change, and every 0.5 s while full."""
+    """A report to the agent of whether the work directory's file system is full. Sent on each change, and every 0.5 s
+    while full.
+    """
 
     free_bytes: int
     missing_bytes: int
@@ -624,11 +664,13 @@ class DiskSpace(Message, frozen=True):
 
 
 class LookAtDisk(Message, frozen=True):
-    """Check whether the disk is full, after a write failed. Only a write attempt reveals a quota. Answer: DiskSpace."""
+    """A request to check whether the disk is full, after a write failed. Only a write attempt reveals a quota. Answer:
+    DiskSpace.
+    """
 
 
 class MeasureSandboxes(Message, frozen=True):
-    """Requests the disk usage of sandboxes. Answer: SandboxSizes."""
+    """A request for the disk usage of sandboxes. Answer: SandboxSizes."""
 
     containers: tuple[tuple[FrameworkId, ContainerId], ...]
 
@@ -644,7 +686,7 @@ class SandboxSize(Value, frozen=True):
 
 
 class SandboxSizes(Message, frozen=True):
-    """The disk usage of the requested sandboxes. Those that no longer exist are omitted."""
+    """A reply with the disk usage of the requested sandboxes. Those that no longer exist are omitted."""
 
     sizes: tuple[SandboxSize, ...]
 
@@ -653,7 +695,7 @@ class SandboxSizes(Message, frozen=True):
 
 
 class SyncFiles(Message, frozen=True):
-    """Write a container's sandbox and volumes to disk. Answer: FilesSynced, with the same `number`."""
+    """A request to flush a container's sandbox and volumes to disk. Answer: FilesSynced, with the same `number`."""
 
     number: int
     framework_id: FrameworkId
@@ -666,14 +708,16 @@ class SyncFiles(Message, frozen=True):
 
 
 class SyncOutput(Message, frozen=True):
-    """Write a container's standard output and error to disk. There is no answer."""
+    """A request to flush a container's standard output and error to disk. There is no answer."""
 
     framework_id: FrameworkId
     container_id: ContainerId
 
 
 class FilesSynced(Message, frozen=True):
-    """All that was written before the request is on disk, unless there is an `error`."""
+    """The reply that all of a container's files that were written before the SyncFiles are on disk, unless there is an
+    `error`.
+    """
 
     number: int
     container_id: ContainerId
@@ -684,7 +728,7 @@ class FilesSynced(Message, frozen=True):
 
 
 class RenderTemplates(Message, frozen=True):
-    """Tells the port to render the templates of a command. Answer: TemplatesRendered."""
+    """An agent's request to render the templates of a command. Answer: TemplatesRendered."""
 
     launch: LaunchContainer
     facts: bytes
@@ -694,7 +738,7 @@ class RenderTemplates(Message, frozen=True):
 
 
 class TemplatesRendered(Message, frozen=True):
-    """The text of each template, or an `error`."""
+    """A reply with the rendered text of each template, or an `error`."""
 
     container_id: ContainerId
     texts: tuple[str, ...] = ()
@@ -705,14 +749,15 @@ class TemplatesRendered(Message, frozen=True):
 
 
 LISTENERS = "listeners"
-"""The purpose of the agent's own look at where a service listens, if no readiness check connects to it."""
+"""The check purpose of the agent's own probe for where a service listens, if no readiness check connects to it."""
 
 
 CPU = "cpu"
+"""The kind of gauge that measures how many cores a task uses."""
 
 
 class Gauge(Value, frozen=True):
-    """How to read a number from a running task."""
+    """The definition of a metric that is read from a running task, for autoscaling."""
 
     check: Check
     """The request or the command, and its timeout. The kind CPU measures the cores in use for that long."""
@@ -724,7 +769,9 @@ class Gauge(Value, frozen=True):
 
 
 class SampleJob(Message, frozen=True):
-    """From a service's scheduler to the leader: read a gauge at the ready tasks of a job. Answer: OperationResult."""
+    """A request from a service's scheduler to the leader to read a gauge at the ready tasks of a job. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -737,7 +784,7 @@ class SampleJob(Message, frozen=True):
 
 
 class SampleTask(Message, frozen=True):
-    """From the leader to an agent: read a gauge once, for the service `service_id`. Answer: TaskSampled."""
+    """The leader's request to an agent to read a gauge once, for the service `service_id`. Answer: TaskSampled."""
 
     term: Term
     service_id: Id[FrameworkId]
@@ -751,7 +798,9 @@ class SampleTask(Message, frozen=True):
 
 
 class TaskSampled(Message, frozen=True):
-    """A gauge's number in thousandths, or why there is none. The agent passes it on to the leader."""
+    """The reply with a gauge's value at one task, in thousandths, or why there is none. The agent passes it on to the
+    leader.
+    """
 
     service_id: Id[FrameworkId]
     round_number: int
@@ -761,7 +810,7 @@ class TaskSampled(Message, frozen=True):
 
 
 class StartCheck(Message, frozen=True):
-    """Tells the port to probe a container until StopChecks. A repeat changes nothing."""
+    """An agent's request to probe a container with a check, until StopChecks. A repeat changes nothing."""
 
     launch: LaunchContainer
     pid: int
@@ -778,18 +827,20 @@ class StartCheck(Message, frozen=True):
 
 
 class StopChecks(Message, frozen=True):
-    """Tells the port to end all checks of a container, and to abort their probes."""
+    """An agent's request to end all checks of a container, and to abort their probes."""
 
     container_id: ContainerId
 
 
 class ProbeResult(Message, frozen=True):
-    """The result of a probe. Not sent for a probe that passes with the same code as the probe before it."""
+    """A message to the agent with the result of one probe of a check. Not sent for a probe that passes with the same
+    code as the probe before it.
+    """
 
     container_id: ContainerId
     purpose: str
     code: int | None
-    """As in CheckStatus."""
+    """The probe's exit status, HTTP status or TCP result, as in CheckStatus."""
     text: str
     """The result in words."""
     is_on_loopback: bool = False

@@ -17,15 +17,17 @@ from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 
 class StoreJobs(Message, frozen=True):
-    """Merges admitted and ended jobs into the history. Answer: as for a StoreHistory without an author."""
+    """The leader's request to its history port to merge admitted and ended jobs into the history. Answer: as for a
+    StoreHistory without an author.
+    """
 
     number: int
     records: tuple[FrameworkRecord, ...]
-    """With times of the wall clock."""
+    """The jobs' records, with times of the wall clock."""
 
 
 class JobFilter(Value, frozen=True, kw_only=True):
-    """Selects ended jobs, the last to end first. An empty field selects all."""
+    """A filter that selects ended jobs, the last to end first. An empty field selects all."""
 
     framework_id: str = ""
     numbers: tuple[int, ...] = ()
@@ -53,7 +55,9 @@ class JobFilter(Value, frozen=True, kw_only=True):
 
 
 class FindJobs(Message, frozen=True, kw_only=True):
-    """Reads the ended jobs that a client's `query` needs. Answer: JobsFound, or a HistoryRead with a reason."""
+    """The leader's request to its history port for the ended jobs that a client's `query` needs. Answer: JobsFound, or
+    a HistoryRead with a reason.
+    """
 
     client: Address
     principal: str
@@ -67,7 +71,7 @@ class FindJobs(Message, frozen=True, kw_only=True):
 
 
 class JobsFound(Message, frozen=True):
-    """A page of the jobs of a FindJobs, with times of the wall clock."""
+    """The history port's reply to FindJobs: a page of ended jobs, with times of the wall clock."""
 
     request: FindJobs
     records: tuple[FrameworkRecord, ...]
@@ -76,6 +80,6 @@ class JobsFound(Message, frozen=True):
 
 
 class CancelReads(Message, frozen=True):
-    """Ends the queries of a process that has left. There is no answer."""
+    """A message to the history port that cancels the queries of a process that has disconnected. There is no answer."""
 
     node: Node

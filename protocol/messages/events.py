@@ -22,14 +22,15 @@ EVENT_KINDS = {
 }
 """The kinds of events by topic. Each topic has its own limit, so failing tasks cannot evict the events of hosts."""
 TOPIC_OF = {kind: topic for topic, kinds in EVENT_KINDS.items() for kind in kinds}
+"""The topic of each kind of event."""
 ROLE_EVENT_KINDS = ("weight-set", "quota-set")
-"""Events whose cause describes any role. Only principals that see all roles get them."""
+"""The kinds of events whose cause may describe any role. Only principals that see all roles get them."""
 MAX_EVENTS = 1_000
-"""Events kept per topic; the owner with most loses its oldest."""
+"""The most events kept per topic; the owner with most loses its oldest."""
 
 
 class ClusterEvent(Value, frozen=True):
-    """A change in the cluster, with its cause. Ids that do not apply are empty."""
+    """An entry of the event journal: a change in the cluster, with its cause. Ids that do not apply are empty."""
 
     position: tuple[int, int]
     """The leader's term, and the event's number in that term. Positions order all events of a cluster."""
@@ -43,7 +44,7 @@ class ClusterEvent(Value, frozen=True):
     owner: str = ""
     """The team of the framework's principal; set only while the access table is enforced."""
     job_name: str = ""
-    """This and the next three are set only for the end of a job."""
+    """The job's name. This and the next three are set only for the end of a job."""
     job_number: int | None = None
     job_owner: str = ""
     """The person who owns the job."""

@@ -1,4 +1,5 @@
-"""Exec sessions: commands that a client runs in the container of a running task, attachments, forwards and signals.
+"""Messages of exec sessions: commands that a client runs in the container of a running task, attachments, forwards and
+signals.
 
 A client sends requests to the agent, which checks them and forwards them to its port `exec`. Every request is answered
 by ExecResult or Refused, and can be repeated safely.
@@ -28,7 +29,9 @@ class Window(Value, frozen=True):
 
 
 class StartExec(Message, frozen=True):
-    """Starts a session. Only the framework's principal, the container's executor and operators may."""
+    """A client's request to start a session that runs a command in a task's container. Only the framework's principal,
+    the container's executor and operators may send it.
+    """
 
     operation_id: Id[OperationId]
     session: Id[str]
@@ -37,7 +40,7 @@ class StartExec(Message, frozen=True):
     command: Command
     """Only `argv`, `shell`, `env`, `input` and `cwd` may be set; the rest is the task's. `cwd` is relative to its."""
     terminal: Window | None = None
-    """None: the standard streams are pipes."""
+    """The size of the session's terminal. None: the standard streams are pipes."""
     is_step: bool = False
     """It is part of the task's own work. A task may have some of these, by its CPUs, beside its team's sessions."""
     keeps_detached: bool = False
@@ -51,8 +54,9 @@ class StartExec(Message, frozen=True):
 
 
 class AttachContainer(Message, frozen=True):
-    """Starts a session on the streams of a container's own command, from now on. Authorized like StartExec. A signal to
-    this session ends only the session."""
+    """A client's request to attach a session to the streams of a container's own command, from now on. Authorized like
+    StartExec. A signal to this session ends only the session.
+    """
 
     operation_id: Id[OperationId]
     session: Id[str]
@@ -64,9 +68,10 @@ class AttachContainer(Message, frozen=True):
 
 
 class StartForward(Message, frozen=True):
-    """Starts a session that carries TCP connections to a port of a command task. Authorized like StartExec. Its input
-    and output are the batches of runtime/multiplexer.py, and a signal ends it. The answer's `data` is the port, as a
-    NamedPort in JSON."""
+    """A client's request to start a session that forwards TCP connections to a port of a command task. Authorized like
+    StartExec. Its input and output are the batches of runtime/multiplexer.py, and a signal ends it. The answer's `data`
+    is the port, as a NamedPort in JSON.
+    """
 
     operation_id: Id[OperationId]
     session: Id[str]
@@ -78,7 +83,9 @@ class StartForward(Message, frozen=True):
 
 
 class SignalContainer(Message, frozen=True):
-    """Sends a signal to a container's command. Authorized like StartExec. A repeated request repeats the signal."""
+    """A client's request to send a signal to a container's command. Authorized like StartExec. A repeated request
+    repeats the signal.
+    """
 
     operation_id: Id[OperationId]
     container_id: Id[ContainerId]
@@ -86,7 +93,9 @@ class SignalContainer(Message, frozen=True):
 
 
 class ReadExec(Message, frozen=True):
-    """Asks for the next output. The answer waits until there is output or the command has exited."""
+    """A client's request for the next output of an exec session. The answer waits until there is output or the command
+    has exited.
+    """
 
     operation_id: Id[OperationId]
     session: Id[str]
@@ -102,8 +111,9 @@ class ReadExec(Message, frozen=True):
 
 
 class WriteExec(Message, frozen=True):
-    """Writes to the command's standard input. The answer waits until all of `data` is written. Up to
-    MAX_WRITES may be unanswered, and they may arrive in any order."""
+    """A client's request to write to the standard input of an exec session's command. The answer waits until all of
+    `data` is written. Up to MAX_WRITES may be unanswered, and they may arrive in any order.
+    """
 
     operation_id: Id[OperationId]
     session: Id[str]
@@ -114,7 +124,9 @@ class WriteExec(Message, frozen=True):
 
 
 class ControlExec(Message, frozen=True):
-    """Resizes the session's terminal, or signals its command. A repeated request repeats the signal."""
+    """A client's request to resize an exec session's terminal, or to signal its command. A repeated request repeats the
+    signal.
+    """
 
     operation_id: Id[OperationId]
     session: Id[str]
@@ -125,7 +137,7 @@ class ControlExec(Message, frozen=True):
 
 
 class ExecResult(Message, frozen=True):
-    """The answer to a request of a session."""
+    """The reply to any request of an exec session."""
 
     operation_id: Id[OperationId]
     session: Id[str]
@@ -142,7 +154,7 @@ class ExecResult(Message, frozen=True):
 
 
 class SpawnExec(Message, frozen=True):
-    """Tells the port `exec` to start a session that the agent has authorized. Answer: ExecResult."""
+    """A request to the port `exec` to start a session that the agent has authorized. Answer: ExecResult."""
 
     operation_id: OperationId
     session: str
@@ -164,7 +176,9 @@ class SpawnExec(Message, frozen=True):
 
 
 class OpenAttachment(Message, frozen=True):
-    """Tells the port `exec` to carry out an AttachContainer that the agent has authorized. Answer: ExecResult."""
+    """An agent's request to its port `exec` to attach to a container, after it has authorized an AttachContainer.
+    Answer: ExecResult.
+    """
 
     operation_id: OperationId
     session: str
@@ -175,29 +189,34 @@ class OpenAttachment(Message, frozen=True):
 
 
 class OpenForward(Message, frozen=True):
-    """Tells the port `exec` to carry out a StartForward that the agent has authorized. Answer: ExecResult."""
+    """An agent's request to its port `exec` to forward a port, after it has authorized a StartForward. Answer:
+    ExecResult.
+    """
 
     operation_id: OperationId
     session: str
     launch: LaunchContainer
     pid: int
     port: int
-    """In the task's network."""
+    """The port's number in the task's network."""
     refusal_on_host: str = ""
     """Set if that port of the host is not the task's. Only the port `exec` knows which network the task was given."""
     as_task: bool = False
 
 
 class EndAttachment(Message, frozen=True):
-    """Tells the port `exec` that the container of an attachment or a forward has exited. The session ends after its
-    last output."""
+    """A message to the port `exec` that the container of an attachment or a forward has exited. The session ends after
+    its last output.
+    """
 
     session: str
     wait_status: int
 
 
 class SendSignal(Message, frozen=True):
-    """Tells the port `exec` to carry out a SignalContainer that the agent has authorized. Answer: ExecResult."""
+    """An agent's request to its port `exec` to signal a command, after it has authorized a SignalContainer. Answer:
+    ExecResult.
+    """
 
     operation_id: OperationId
     launch: LaunchContainer
@@ -208,6 +227,8 @@ class SendSignal(Message, frozen=True):
 
 
 class CloseExec(Message, frozen=True):
-    """Tells the port `exec` to end and forget a session. For its processes, see `StartExec.keeps_detached`."""
+    """An agent's request to its port `exec` to end and forget a session. For its processes, see
+    `StartExec.keeps_detached`.
+    """
 
     session: str

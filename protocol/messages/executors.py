@@ -9,7 +9,9 @@ from mesos_actor.protocol.messages.values import ExecutorInfo, FrameworkInfo, St
 
 
 class RegisterExecutor(Message, frozen=True):
-    """Registers an executor. After an agent restart, includes its tasks and unacknowledged updates."""
+    """An executor's request to register with its agent. After an agent restart, it includes the executor's tasks and
+    unacknowledged updates.
+    """
 
     framework_id: Id[FrameworkId]
     executor_id: Id[ExecutorId]
@@ -19,7 +21,7 @@ class RegisterExecutor(Message, frozen=True):
 
 
 class ExecutorRegistered(Message, frozen=True):
-    """The executor is registered."""
+    """An agent's reply that an executor is registered."""
 
     agent_id: Id[AgentId]
     executor: ExecutorInfo
@@ -29,24 +31,30 @@ class ExecutorRegistered(Message, frozen=True):
 
 
 class LaunchTasks(Message, frozen=True):
-    """Run these tasks."""
+    """An agent's request to a custom executor to run tasks."""
 
     tasks: Many[Task]
 
 
 class ReconcileExecutor(Message, frozen=True):
-    """Asks the executor to re-register with its current state, because a message to it may have been lost."""
+    """An agent's request to an executor to re-register with its current state, because a message to it may have been
+    lost.
+    """
 
 
 class KillExecutorTask(Message, frozen=True):
-    """Kill this task. Repeated until the task ends; a repeat can only shorten the grace period."""
+    """An agent's request to a custom executor to kill a task. Repeated until the task ends; a repeat can only shorten
+    the grace period.
+    """
 
     task_id: Id[TaskId]
     grace_ms: int
 
 
 class ExecutorUpdate(Message, frozen=True):
-    """A task's status update, repeated until the agent acknowledges it. The executor chooses `status.update_id`."""
+    """A task's status update from its executor, repeated until the agent acknowledges it. The executor chooses
+    `status.update_id`.
+    """
 
     framework_id: Id[FrameworkId]
     executor_id: Id[ExecutorId]
@@ -54,13 +62,15 @@ class ExecutorUpdate(Message, frozen=True):
 
 
 class ExecutorAcknowledged(Message, frozen=True):
-    """The agent has persisted this update."""
+    """An agent's acknowledgement to an executor that it has persisted a status update."""
 
     task_id: Id[TaskId]
     update_id: Id[str]
 
 
 class ShutdownYourself(Message, frozen=True):
-    """The executor must terminate its tasks and exit within this time; after that, its container is killed."""
+    """An agent's request to an executor to terminate its tasks and exit within this time; after that, its container is
+    killed.
+    """
 
     grace_ms: int

@@ -1,4 +1,6 @@
-"""The health of a host: between an agent and its port `health`, and from the leader to the agent."""
+"""The conditions of an unhealthy host, and the messages about its health: between an agent and its port `health`, and
+from the leader to the agent.
+"""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -8,9 +10,9 @@ from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.values import Condition
 
 HEALTH_CHECK = "health-check"
-"""The condition of a host whose operator's program has failed."""
+"""The condition of a host on which the operator's health check program has failed."""
 UNCHECKED = "unchecked"
-"""The condition of a host on which that program has not ended yet since the agent's start."""
+"""The condition of a host on which the operator's health check has not ended yet since the agent's start."""
 NOEXEC = "noexec"
 """The condition of a host that runs no programs from its work directory."""
 ENGINE = "docker"
@@ -26,21 +28,26 @@ PYTHON = "python"
 DISK_HANGS = "disk-hangs"
 """The condition of a host whose agent has waited for a write for DISK_SLOW_US."""
 DISK_SLOW_US = 30_000_000
+"""The time that an agent waits for a write before it reports that its disk hangs."""
 SLOW_SYNC_US = 250_000
-"""An agent whose records are on disk sooner is never said to have a slow disk."""
+"""The sync time below which an agent's disk never counts as slow."""
 SLOW_HANDLER_US = 500_000
-"""An agent whose timers are less late is never said to have a slow processor."""
+"""The timer delay below which an agent's processor never counts as slow."""
 OLD_LAUNCHER = "old-launcher"
 """The condition of a host whose launcher cannot apply all keys of its agent's release."""
 LAUNCHER = "launcher"
 """The condition of a host whose launcher does not answer, or does not start."""
 PATIENCE_US = {DISK_HANGS: 150_000_000, LAUNCHER: 245_000_000}
-"""With these conditions a host can neither start a task nor report an end, so after this long it counts as silent. A
-busy disk can take a minute or two for a sync, and the agent first tries to replace its launcher."""
+"""How long each of these conditions may last before its host counts as silent. With them, a host can neither start a
+task nor report an end. A busy disk can take a minute or two for a sync, and the agent first tries to replace its
+launcher.
+"""
 CRASHES = "crashes"
-"""The condition of a host that rests after MAX_CRASHES crashes within a day."""
+"""The condition of a host that gets no tasks for a while after MAX_CRASHES crashes within a day."""
 MAX_CRASHES = 3
+"""The number of crashes within a day after which a host gets no tasks for a while."""
 MAX_REST_US = 3_600_000_000
+"""The longest time for which a host gets no tasks after repeated crashes."""
 
 OBSTACLES = {
     FIREWALL: "the host's firewall drops the packets of the network bridge",
@@ -64,34 +71,38 @@ def rest_us(crashes_us: Sequence[int]) -> int:
 
 
 class RecordsWritten(Message, frozen=True):
-    """From an agent to itself. It arrives when the agent's earlier records are on disk."""
+    """A message from an agent to itself, which arrives when the agent's earlier records are on disk."""
 
 
 class WriteTimed(Message, frozen=True):
-    """Like RecordsWritten, for the sample of the disk's speed that began at `started_us`."""
+    """A message from an agent to itself, which arrives when the write that began at `started_us` is on disk. It samples
+    the disk's speed.
+    """
 
     started_us: int
 
 
 class CheckHost(Message, frozen=True):
-    """A launch has failed because of the host, so run the built-in checks now. Only a change is reported."""
+    """An agent's request to run the built-in host checks now, because a launch has failed on account of the host. Only
+    a change is reported.
+    """
 
 
 class CountGpus(Message, frozen=True):
-    """Look for the host's GPUs now. Answer: GpusCounted."""
+    """An agent's request to its port `health` to detect the host's GPUs now. Answer: GpusCounted."""
 
     number: int
     """Grows with each request."""
 
 
 class GpusCounted(Message, frozen=True):
-    """Which of the GPUs that the agent may give out are there. Also sent regularly, without a request."""
+    """A report to the agent of which of its declared GPUs are present. Also sent regularly, without a request."""
 
     count: int
     missing: tuple[str, ...] = ()
-    """The names of the others, as far as they are known."""
+    """The names of the missing GPUs, as far as they are known."""
     number: int = 0
-    """That of the last CountGpus before the count began."""
+    """The number of the last CountGpus before the count began."""
     present: dict[str, str] = {}
     """The declared name of each GPU that is there -> the name by which a program finds that card now. The two differ
     for an index, once the driver has numbered its cards anew."""
@@ -106,10 +117,10 @@ GPU_INTERVAL_US = 5_000_000
 
 
 class GpuReading(Value, frozen=True):
-    """What its driver says about one GPU. A field has its default if the driver does not tell."""
+    """The measurements of one GPU, from its driver. A field has its default if the driver does not report it."""
 
     model: str = ""
-    """Such as `NVIDIA RTX A6000`."""
+    """The GPU's model, such as `NVIDIA RTX A6000`."""
     memory_bytes: int = 0
     used_bytes: int | None = None
     busy_percent: int | None = None
@@ -119,16 +130,16 @@ class GpuReading(Value, frozen=True):
 
 
 class GpusMeasured(Message, frozen=True):
-    """A reading of each GPU that the agent may give out, and that is there. Sent regularly."""
+    """A report to the agent with a reading of each present GPU that it may give out. Sent regularly."""
 
     cards: dict[str, GpuReading]
-    """By the declared name."""
+    """The reading of each GPU, by its declared name."""
     assigned: dict[ContainerId, tuple[str, ...]] = {}
     """The names of the cards that the containerizer has assigned to each container."""
 
 
 class HostMeasured(Message, frozen=True):
-    """The load of the whole host. Sent regularly, and the row of an agent's query `load`."""
+    """A periodic report of the whole host's load. It is also the row of an agent's query `load`."""
 
     load_milli: int
     """The load average of five minutes, in thousandths."""
@@ -137,6 +148,8 @@ class HostMeasured(Message, frozen=True):
 
 
 class AcceptResources(Message, frozen=True):
-    """An operator has uncordoned a host with the condition `fewer-resources` or `crashes`: it is right as it is."""
+    """The leader's message to an agent that an operator has uncordoned its host, and so accepts the condition
+    `fewer-resources` or `crashes`.
+    """
 
     term: Term

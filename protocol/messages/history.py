@@ -19,19 +19,21 @@ from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Match, Text
 
 MAX_ROWS = 2_500
-"""Rows of one table in one message."""
+"""The most rows of one history table in one message."""
 MAX_RECORD_BYTES = 2 << 20
-"""Of one ended job, deflated. A larger job is kept without its definition."""
+"""The largest size of one ended job's record, deflated. A larger job is kept without its definition."""
 ENDED_JOBS = "jobs/ended"
+"""The query that lists ended jobs; see features/history/ended_jobs.py."""
 FORGOTTEN_JOBS = "jobs/forgotten"
-"""Two queries; see features/history/ended_jobs.py."""
+"""The query that says which jobs may have existed although the cluster no longer knows them."""
 REQUEUED = "REQUEUED"
 """The `reason` of a task that has ended in order to run again. No sum counts it as failed."""
 DAY_US = 86_400 * 1_000_000
+"""The microseconds in a day."""
 
 
 class LaunchOrigin(Value, frozen=True, array_like=True):
-    """What the leader knew about a launch. Times are on its clock."""
+    """The leader's facts about a task's launch, for the history. Times are on the leader's clock."""
 
     accepted_us: int = 0
     offered_us: int = 0
@@ -42,8 +44,9 @@ class LaunchOrigin(Value, frozen=True, array_like=True):
 
 
 class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
-    """One launch of a task, written by its agent. The row that has ended, or else was seen later, replaces another.
-    Times are microseconds since 1970; 0: it has not happened, or is unknown."""
+    """A row of the history for one launch of a task, written by its agent. The row that has ended, or else was seen
+    later, replaces another. Times are microseconds since 1970; 0: it has not happened, or is unknown.
+    """
 
     run_id: Id[str]
     agent_id: Id[str]
@@ -65,7 +68,7 @@ class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
     mem_bytes: int = 0
     disk_bytes: int = 0
     cpu_time_ms: int | None = None
-    """Measured for commands; likewise the next."""
+    """The CPU time used. It is measured for commands, like the next field."""
     memory_peak_bytes: int | None = None
     cause: Id[str] = ""
     """This field and the next three are those of LaunchOrigin."""
@@ -94,7 +97,9 @@ class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
 
 
 class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):
-    """What one principal used in one role on one agent and day. The counters only grow, so the larger value wins."""
+    """A row of the history with the resources that one principal used in one role on one agent and day. The counters
+    only grow, so the larger value wins.
+    """
 
     day: int
     """Days since 1970, in UTC."""
@@ -115,7 +120,9 @@ class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):
 
 
 class FrameworkHistory(Value, frozen=True, array_like=True, omit_defaults=False):
-    """A batch, service or other framework, written by the leader from the registry. The later end wins."""
+    """A row of the history for a batch, service or other framework, written by the leader from the registry. The later
+    end wins.
+    """
 
     framework_id: Id[str]
     name: Id[str] = ""
@@ -135,7 +142,9 @@ class FrameworkHistory(Value, frozen=True, array_like=True, omit_defaults=False)
 
 
 class Horizon(Value, frozen=True, array_like=True, omit_defaults=False):
-    """The latest end and the highest number among the jobs that any master has deleted. The larger value wins."""
+    """The history's deletion watermark: the latest end and the highest number among the jobs that any master has
+    deleted. The larger value wins.
+    """
 
     name: Id[str] = "frameworks"
     ended_us: int = 0
@@ -143,7 +152,7 @@ class Horizon(Value, frozen=True, array_like=True, omit_defaults=False):
 
 
 class HistoryRows(Value, frozen=True):
-    """Rows of the tables."""
+    """A batch of rows for the history's tables: tasks, usage, frameworks and deletion watermarks."""
 
     tasks: Annotated[tuple[TaskHistory, ...], Meta(max_length=MAX_ROWS)] = ()
     usage: Annotated[tuple[UsageHistory, ...], Meta(max_length=MAX_ROWS)] = ()
@@ -155,7 +164,7 @@ class HistoryRows(Value, frozen=True):
 
 
 class AccountingState(Value, frozen=True):
-    """How far an agent's usage counters have counted."""
+    """An agent's persisted position in usage accounting: which tasks and what time its counters include."""
 
     enabled: bool = False
     """Whether the last leader kept a history."""
@@ -170,7 +179,9 @@ class AccountingState(Value, frozen=True):
 
 
 class ReportHistory(Message, frozen=True):
-    """An agent's new rows. Repeated until the answer, HistoryConfirmed, arrives."""
+    """An agent's message to the leader with its new rows for the history. Repeated until the answer, HistoryConfirmed,
+    arrives.
+    """
 
     number: int
     """Random, and echoed in the answer."""
@@ -178,7 +189,7 @@ class ReportHistory(Message, frozen=True):
 
 
 class HistoryConfirmed(Message, frozen=True):
-    """A majority of the masters has stored the report."""
+    """The leader's acknowledgement to an agent that a majority of the masters has stored its history report."""
 
     number: int
     pause_ms: int = 0
@@ -189,7 +200,7 @@ class HistoryConfirmed(Message, frozen=True):
 
 
 class QueryHistory(Message, frozen=True):
-    """Reads the history; see features/history/shell/queries.py. Answer: QueryResult, or Refused."""
+    """A client's query of the history; see features/history/shell/queries.py. Answer: QueryResult, or Refused."""
 
     operation_id: Id[OperationId]
     table: Literal["tasks", "frameworks", "usage"]
@@ -212,7 +223,9 @@ class QueryHistory(Message, frozen=True):
 
 
 class StoreHistory(Message, frozen=True):
-    """Merges rows into the history. Answer: HistoryReplicated, or none if they cannot be stored now."""
+    """The leader's request to its history port to merge rows into the history. Answer: HistoryReplicated, or none if
+    they cannot be stored now.
+    """
 
     author: AgentId
     """Only an author's latest request is answered."""
@@ -221,14 +234,16 @@ class StoreHistory(Message, frozen=True):
 
 
 class HistoryReplicated(Message, frozen=True):
-    """A majority of the masters has stored the rows of a StoreHistory or, without an `author`, of a StoreJobs."""
+    """The history port's reply that a majority of the masters has stored the rows of a StoreHistory or, without an
+    `author`, of a StoreJobs.
+    """
 
     author: AgentId
     number: int
 
 
 class ReadHistory(Message, frozen=True):
-    """An authorized query. Answer: HistoryRead."""
+    """A query of the history that the leader has authorized, and passes to its history port. Answer: HistoryRead."""
 
     client: Address
     query: QueryHistory
@@ -244,7 +259,9 @@ class ReadHistory(Message, frozen=True):
 
 
 class HistoryRead(Message, frozen=True):
-    """The result of a ReadHistory: a page as in QueryResult, or a `reason` and `text` as in Refused."""
+    """The history port's reply to a query (ReadHistory): a page as in QueryResult, or a `reason` and `text` as in
+    Refused.
+    """
 
     client: Address
     operation_id: OperationId
@@ -258,16 +275,20 @@ class HistoryRead(Message, frozen=True):
 
 
 class ExportHistory(Message, frozen=True):
-    """Requests the rows that changed after a position of the receiver's store. Answer: ExportedHistory, or Refused."""
+    """A request to export the history's rows that changed after a position of the receiver's store. Answer:
+    ExportedHistory, or Refused.
+    """
 
     operation_id: Id[OperationId]
     after: int = 0
     pull: int = 0
-    """That of the page before; 0 begins an export."""
+    """The `pull` of the page before; 0 begins an export."""
 
 
 class ExportedHistory(Message, frozen=True):
-    """A page of an export. With the defaults, it says that this master keeps no history."""
+    """A reply with one page of an export of the history. With the defaults, it says that this master keeps no
+    history.
+    """
 
     operation_id: Id[OperationId]
     store: Id[str] = ""
@@ -284,8 +305,9 @@ class ExportedHistory(Message, frozen=True):
 
 
 class PullHistory(Message, frozen=True):
-    """Requests the rows that changed after a position of the receiver's store, and thereby confirms the earlier ones.
-    Answer: PulledHistory."""
+    """One master's request to another for the history's rows that changed after a position of the receiver's store,
+    which also confirms the earlier rows. Answer: PulledHistory.
+    """
 
     member: Id[str]
     """The sender's name in the list of masters."""
@@ -301,13 +323,13 @@ class PullHistory(Message, frozen=True):
 
 
 class PulledHistory(Message, frozen=True):
-    """The rows between the positions `after` and `position` of the sender's store."""
+    """A master's reply to PullHistory: the history's rows between the positions `after` and `position` of its store."""
 
     member: Id[str]
     store: Id[str]
     after: int
     position: int
     number: int
-    """That of the request."""
+    """The number of the request that this answers."""
     rows: HistoryRows = HistoryRows()
     more: bool = False

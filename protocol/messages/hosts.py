@@ -9,18 +9,19 @@ from mesos_actor.protocol.messages.values import Unavailability
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 HANDLES_DRAINS = "mesos-actor/handles-drains"
-"""A framework with this label ends its own tasks on a draining agent. Only a forced drain kills them."""
+"""The label of a framework that ends its own tasks on a draining agent. Only a forced drain kills them."""
 EVERY_HOST = "mesos-actor/every-host"
 """The label of a service with `every_host`, which a drain stops last."""
 HOST_STOPS = "shutdown"
-"""The kind of the condition by which an agent announces that its host is being stopped in order."""
+"""The kind of the condition by which an agent announces that its host is shutting down gracefully."""
 RESULTS = "results"
+"""The name by which a request to remove a host accepts the loss of its unsaved output files."""
 ALL_VOLUMES = "all-volumes"
-"""What a request to remove a host can give up, besides single volumes by their ids."""
+"""The name by which a request to remove a host accepts the loss of all its volumes."""
 
 
 class Drain(Value, frozen=True):
-    """How an agent's tasks are evicted. (Mesos: DrainConfig)"""
+    """The settings of a drain, which evicts an agent's tasks. (Mesos: DrainConfig)"""
 
     deadline_ms: int = 0
     """How long tasks may still run, from the start of the drain."""
@@ -40,18 +41,20 @@ class Cordon(Value, frozen=True):
     since_us: int
     reason: Text = ""
     drain: Drain | None = None
-    """None: running tasks stay."""
+    """The settings of the drain. None: running tasks stay."""
 
 
 class MachineId(Value, frozen=True):
-    """Selects the agents with this host name (in any case) and IP address. An empty field matches every agent."""
+    """A selector for the agents with this host name (in any case) and IP address. An empty field matches
+    every agent.
+    """
 
     hostname: Id[str] = ""
     ip: Id[str] = ""
 
 
 class MaintenanceWindow(Value, frozen=True):
-    """Machines that are planned to be unavailable together."""
+    """A maintenance window: machines that are planned to be unavailable together."""
 
     machines: Few[MachineId]
     unavailability: Unavailability
@@ -78,7 +81,7 @@ class InverseOffer(Value, frozen=True):
     overdue: bool = False
     """Whether the drain's deadline has passed."""
     agent_address: Id[Address] = Address("")
-    """As in `Offer`."""
+    """Where the driver reaches the agent directly, as in `Offer`."""
     http_port: int = 0
     """The agent's HTTP port; 0: none."""
     is_in_use: bool = False
@@ -86,8 +89,9 @@ class InverseOffer(Value, frozen=True):
 
 
 class CordonAgent(Message, frozen=True):
-    """Operator: stop offering an agent and, with `drain`, evict its tasks. A new `drain` replaces a running one; None
-    leaves it running. Answer: OperationResult."""
+    """An operator's request to stop offering an agent and, with `drain`, to evict its tasks. A new `drain` replaces a
+    running one; None leaves it running. Answer: OperationResult.
+    """
 
     operation_id: Id[OperationId]
     agent_id: Id[AgentId]
@@ -96,37 +100,40 @@ class CordonAgent(Message, frozen=True):
 
 
 class HostEnding(Message, frozen=True):
-    """The port `notices` to its ephemeral agent: the host ends within this time."""
+    """A warning from the port `notices` to its ephemeral agent that the host ends within this time."""
 
     reason: Id[str]
     left_ms: int
     is_sigterm: bool = False
-    """Slurm and systemd send that to the tasks too."""
+    """Whether the warning was a SIGTERM, which Slurm and systemd send to the tasks too."""
 
 
 class StopHost(Message, frozen=True):
-    """Its own process to a lasting agent: stop all tasks in order, and exit."""
+    """A request to a non-ephemeral agent, from its own process, to stop all tasks gracefully and exit."""
 
 
 class DrainSelf(Message, frozen=True):
-    """Ephemeral agent: drain the sender by force, and remove it. It is repeated until ShutdownAgent arrives."""
+    """An ephemeral agent's request to the leader to drain it by force, and remove it. It is repeated until
+    ShutdownAgent arrives.
+    """
 
     reason: Id[str]
     deadline_ms: int
     max_grace_ms: int = -1
-    """Both as in Drain."""
+    """The limit on the time from TERM to KILL. This and the field before are as in Drain."""
 
 
 class UncordonAgent(Message, frozen=True):
-    """Operator: end an agent's cordon or drain; refused if it has none. Answer: OperationResult."""
+    """An operator's request to end an agent's cordon or drain; refused if it has none. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     agent_id: Id[AgentId]
 
 
 class ChangeMaintenance(Message, frozen=True):
-    """Operator: change the maintenance schedule. `action` is `replace` or `add` with `windows`, or `cancel`, `down` or
-    `up` with `machines`. Answer: OperationResult."""
+    """An operator's request to change the maintenance schedule. `action` is `replace` or `add` with `windows`, or
+    `cancel`, `down` or `up` with `machines`. Answer: OperationResult.
+    """
 
     operation_id: Id[OperationId]
     action: Id[str]
@@ -135,13 +142,17 @@ class ChangeMaintenance(Message, frozen=True):
 
 
 class InverseOffers(Message, frozen=True):
-    """All current inverse offers of a framework. The master sends the list after each change, and repeats it."""
+    """A message to a framework with all its current inverse offers, which ask it to vacate agents. The master sends the
+    list after each change, and repeats it.
+    """
 
     offers: Many[InverseOffer] = ()
 
 
 class AnswerInverseOffer(Message, frozen=True):
-    """Tells operators whether the framework can vacate the agent in time. The answer has no other effect."""
+    """A framework's reply to an inverse offer, which tells operators whether it can vacate the agent in time. The
+    answer has no other effect.
+    """
 
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
@@ -151,11 +162,14 @@ class AnswerInverseOffer(Message, frozen=True):
 # -- pools ----------------------------------------------------------------------------------------------------------
 
 POOL_ATTRIBUTE = "pool"
+"""The host attribute that names the host's pool."""
 ProviderAction = Literal["launch", "list", "terminate"]
 
 
 class Pool(Value, frozen=True):
-    """Equal hosts that a provider starts and ends. docs/operate/pools.md describes the settings."""
+    """The definition of an autoscaling pool: identical hosts that a provider starts and ends. docs/operate/pools.md
+    describes the settings.
+    """
 
     name: Id[str]
     resources: Resources
@@ -177,13 +191,13 @@ class Pool(Value, frozen=True):
 
 
 class PoolHost(Value, frozen=True):
-    """A host whose instance may exist."""
+    """The record of one host of a pool, whose instance may exist at the provider."""
 
     name: str
     phase: Literal["starting", "running", "stopping"]
     since_us: int
     certain_us: int
-    """From then on the provider knows its instance, or there will never be one."""
+    """The time from which the provider knows the host's instance, or there will never be one."""
     invitation_id: str = ""
     gang: str = ""
     """The job for whose gang it was started."""
@@ -199,7 +213,7 @@ class PoolHost(Value, frozen=True):
 
 
 class PoolState(Value, frozen=True):
-    """What leaders record of a pool."""
+    """The persisted state of a pool: its hosts, their used time, and its failures to start hosts."""
 
     hosts: tuple[PoolHost, ...] = ()
     used_us: int = 0
@@ -215,14 +229,16 @@ class PoolState(Value, frozen=True):
 
 
 class ApplyPool(Message, frozen=True):
-    """Operator: define or change a pool. Answer: OperationResult."""
+    """An operator's request to define or change a pool of hosts. Answer: OperationResult."""
 
     operation_id: Id[OperationId]
     pool: Pool
 
 
 class RemovePool(Message, frozen=True):
-    """Operator: end a pool's hosts and then delete it; with `forget`, only delete it. Answer: OperationResult."""
+    """An operator's request to end a pool's hosts and then delete it; with `forget`, only delete it. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     name: Id[str]
@@ -230,7 +246,7 @@ class RemovePool(Message, frozen=True):
 
 
 class ProviderAnswer(Message, frozen=True):
-    """The end of a CallProvider."""
+    """The result of a call to a pool's provider. It answers CallProvider."""
 
     pool: str
     action: ProviderAction
@@ -242,7 +258,7 @@ class ProviderAnswer(Message, frozen=True):
 
 
 class CallProvider(Message, frozen=True):
-    """The leader asks its port `providers` to call a pool's provider. Answer: ProviderAnswer."""
+    """The leader's request to its port `providers` to call a pool's provider. Answer: ProviderAnswer."""
 
     cluster_id: str
     pool: Pool
@@ -254,7 +270,7 @@ class CallProvider(Message, frozen=True):
 
     @property
     def deadline_us(self) -> int:
-        """From then on the call must have no effect."""
+        """The time from which the call must have no effect."""
         return self.asked_us + self.pool.call_timeout_ms * 1_000
 
     def answer(self, error: str = "") -> ProviderAnswer:

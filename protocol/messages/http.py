@@ -14,7 +14,7 @@ from mesos_actor.protocol.messages.values import DirectoryEntry
 
 
 class ActorFailed(Message, frozen=True):
-    """An actor that the receiver spawned has failed and will not be restarted."""
+    """A notification that an actor which the receiver spawned has failed and will not be restarted."""
 
     name: str
 
@@ -26,13 +26,13 @@ class HttpRequest(Message, frozen=True):
     """The exchange's id, unique within this server."""
     method: str
     path: str
-    """Percent-decoded, without the query."""
+    """The URL's path, percent-decoded, without the query."""
     query: str = ""
-    """Not decoded."""
+    """The URL's query string, not decoded."""
     headers: dict[str, str] = {}
-    """Names are in lower case. A repeated header keeps its last value."""
+    """The HTTP headers. Names are in lower case. A repeated header keeps its last value."""
     body: bytes = b""
-    """Already decompressed."""
+    """The HTTP request's body, already decompressed."""
     more: bool = False
     """Whether the body continues in HttpBody messages."""
     principal: Principal = Principal("")
@@ -52,7 +52,7 @@ class HttpBody(Message, frozen=True):
 
 
 class HttpGone(Message, frozen=True):
-    """The client has disconnected, or was disconnected for reading too slowly."""
+    """A notification that an HTTP client has disconnected, or was disconnected for reading too slowly."""
 
     exchange: int
 
@@ -79,7 +79,7 @@ class PeerMessage(Message, frozen=True):
     """A message to send to a libprocess peer, such as Mesos' native driver."""
 
     to: str
-    """`<name>@<ip>:<port>`."""
+    """The receiver's pid: `<name>@<ip>:<port>`."""
     sender: str
     """The sender's pid, in the same form."""
     name: str
@@ -88,7 +88,7 @@ class PeerMessage(Message, frozen=True):
 
 
 class ClosePeer(Message, frozen=True):
-    """Close the connection to a libprocess peer once its messages are sent. No PeerGone follows."""
+    """A request to close the connection to a libprocess peer once its messages are sent. No PeerGone follows."""
 
     peer: str
     reset: bool = False
@@ -96,7 +96,7 @@ class ClosePeer(Message, frozen=True):
 
 
 class PeerGone(Message, frozen=True):
-    """The connection to a libprocess peer has closed, so the peer counts as dead."""
+    """A notification that the connection to a libprocess peer has closed, so the peer counts as dead."""
 
     peer: str
     principal: Principal = Principal("")
@@ -107,7 +107,7 @@ class PeerGone(Message, frozen=True):
 
 
 class FrameworkOpened(Message, frozen=True):
-    """An HTTP framework has subscribed; its calls go to the sender of this message."""
+    """A notification that an HTTP framework has subscribed; its calls go to the sender of this message."""
 
     exchange: int
     framework_id: FrameworkId
@@ -118,26 +118,28 @@ class FrameworkOpened(Message, frozen=True):
 
 
 class FrameworkOver(Message, frozen=True):
-    """The sender's subscription has ended. `removed` is whether the framework itself was removed."""
+    """A notification that the subscription of the sender's HTTP framework has ended. `removed` is whether the framework
+    itself was removed.
+    """
 
     framework_id: FrameworkId
     removed: bool = False
 
 
 class FrameworkCall(Message, frozen=True):
-    """A decoded and validated `mesos.v1.scheduler.Call`."""
+    """A message with a decoded and validated call of Mesos' scheduler API (`mesos.v1.scheduler.Call`)."""
 
     call: dict[str, Any]
 
 
 class MeasureHost(Message, frozen=True):
-    """Requests the host's load. The response is HostLoad."""
+    """A request for the host's load. The response is HostLoad."""
 
     exchange: int
 
 
 class HostLoad(Message, frozen=True):
-    """The host's load averages, processors and memory."""
+    """A reply with the host's load averages, processors and memory."""
 
     exchange: int
     load_1min: float
@@ -154,31 +156,35 @@ class HostLoad(Message, frozen=True):
 
 
 class AwaitDrain(Message, frozen=True):
-    """Asks for HttpDrained once the client has read most of the streamed response so far."""
+    """A request to the HTTP server to send HttpDrained once the client has read most of the streamed response
+    so far.
+    """
 
     exchange: int
 
 
 class HttpDrained(Message, frozen=True):
-    """The streamed response has space for more data."""
+    """A notification that a streamed HTTP response has buffer space for more data."""
 
     exchange: int
 
 
 class AbortResponse(Message, frozen=True):
-    """Closes the connection without the streamed response's last chunk, so the client sees that it is incomplete."""
+    """A request to close an HTTP connection without the streamed response's last chunk, so the client sees that it is
+    incomplete.
+    """
 
     exchange: int
 
 
 class ResumeBody(Message, frozen=True):
-    """Asks for more of a streamed HTTP request body. The agent's server stops reading after each HttpBody."""
+    """A request for more of a streamed HTTP request body. The agent's server stops reading after each HttpBody."""
 
     exchange: int
 
 
 class InspectPath(Message, frozen=True):
-    """Reads part of a file, or lists a directory, in a sandbox. Answer: PathContents."""
+    """A request to read part of a file, or to list a directory, in a sandbox. Answer: PathContents."""
 
     exchange: int
     framework_id: FrameworkId
@@ -190,7 +196,7 @@ class InspectPath(Message, frozen=True):
 
 
 class PathContents(Message, frozen=True):
-    """The result of InspectPath."""
+    """The reply to InspectPath: a part of a file in a sandbox, or a directory's listing."""
 
     exchange: int
     kind: str

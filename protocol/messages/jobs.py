@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 
 
 MAX_CHUNK_BYTES = 512 << 10
-"""The size of one chunk, which must fit in a registry command together with a FrameworkInfo."""
+"""The largest chunk of a job's log, which must fit in a registry command together with a FrameworkInfo."""
 MAX_SUBMITTED_CHUNKS = 30
-"""The chunks of a new job, which must fit in one message."""
+"""The most chunks of a new job, which must fit in one message."""
 MAX_CHUNKS = 4_000
-"""The chunks in the log of one job."""
+"""The most chunks in the log of one job."""
 
 JobKind = Literal["batch", "service", "cron", "actors"]
 Chunk = Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
@@ -38,15 +38,16 @@ KIND_LABEL = "mesos-actor/kind"
 OUTPUT_LABEL = "mesos-actor/output"
 """The label of a batch that holds its `output_files.OutputPlan`, as JSON."""
 PARENT_LABEL = "mesos-actor/parent"
-"""The id of the framework that owns this one, which is cancelled when that has ended."""
+"""The label with the id of a framework's parent. The framework is cancelled when its parent has ended."""
 WORKERS_LABEL = "mesos-actor/workers"
-"""With a parent: its tasks start with the parent's, and run only as long as those."""
+"""The label of a framework whose tasks start with its parent's, and run only as long as those."""
 STARTED_BY_LABEL = "mesos-actor/started-by"
-"""The id of the framework in whose task this one was started. Only `status` reads it."""
+"""The label with the id of the framework in whose task this one was started. Only `status` reads it."""
 
 
 class KindProperties(Struct, frozen=True, kw_only=True):
-    """How the kernel treats a kind of job; it never compares a kind's name. The defaults are for a user's framework.
+    """The properties that decide how the kernel treats a kind of job. The kernel never compares a kind's name. The
+    defaults are for a user's framework.
 
     Only the name is sent and stored. So no client chooses properties, and a replica applies an old log as its writer
     did. The registry reads the first four: to change one of those takes a new version of its rules.
@@ -77,6 +78,7 @@ class KindProperties(Struct, frozen=True, kw_only=True):
 
 
 PLAIN_FRAMEWORK = KindProperties()
+"""The properties of a framework that is of no built-in kind of job."""
 KINDS = {
     "batch": KindProperties(
         runs_to_completion=True, declares_batch_demand=True, may_fix_ports=True, is_held_by_restores=True
@@ -95,6 +97,7 @@ KINDS = {
     "commands": KindProperties(declares_batch_demand=True, may_fix_ports=True),
     "calls": KindProperties(delivers_results=True),
 }
+"""The properties of each built-in kind of job, by the kind's name."""
 
 
 def claimed_properties(labels: Mapping[str, str]) -> KindProperties:
@@ -104,11 +107,11 @@ def claimed_properties(labels: Mapping[str, str]) -> KindProperties:
 
 
 class StoredJob(Value, frozen=True):
-    """The part of a framework's record that makes the framework a job."""
+    """The part of a framework's registry record that holds a job's kind and log, and so makes the framework a job."""
 
     kind: JobKind
     digest: str
-    """As in SubmitJob."""
+    """A hash of the submission's chunks, as in SubmitJob."""
     submitted_chunks: int
     """The number of chunks that must be written before the job can start."""
     chunks: tuple[bytes, ...] = ()
@@ -147,8 +150,9 @@ def is_batch(job: StoredJob | None) -> bool:
 
 
 class SubmitJob(Message, frozen=True):
-    """Creates a job of the sender's principal. Answer: OperationResult with the framework id as data. Its reason is
-    `exists` if nothing was created because a service or cron job has this name."""
+    """A client's request to create a job that the sender's principal owns. Answer: OperationResult with the framework
+    id as data. Its reason is `exists` if nothing was created because a service or cron job has this name.
+    """
 
     operation_id: Id[OperationId]
     """A principal gets one job per id, for as long as the registry remembers the job."""
@@ -166,7 +170,7 @@ class SubmitJob(Message, frozen=True):
 
 
 class ReadJob(Message, frozen=True):
-    """Reads the log of a job, for its owner. Answer: OperationResult with a msgpack JobPage as data."""
+    """A request to read the log of a job, for its owner. Answer: OperationResult with a msgpack JobPage as data."""
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -174,7 +178,7 @@ class ReadJob(Message, frozen=True):
 
 
 class Restore(Value, frozen=True):
-    """What a job's scheduler must know if its log has come from a backup."""
+    """The facts about a restore from a backup that a job's scheduler needs if its log has come from there."""
 
     restored_us: int = 0
     """Up to this time, the job may have done more than its log says. 0: the log is complete."""
@@ -197,7 +201,9 @@ class JobPage(Value, frozen=True):
 
 
 class WriteJob(Message, frozen=True):
-    """Appends a chunk to a job's log, for the job's current scheduler only. Answer: OperationResult."""
+    """A request from a job's current scheduler, and no other, to append a chunk to the job's log. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -208,7 +214,9 @@ class WriteJob(Message, frozen=True):
 
 
 class EndsBeforeRestore(Message, frozen=True):
-    """To the scheduler of a batch: ends that agents remember, and that a restored log may lack. There is no answer."""
+    """A message to a batch's scheduler with the ends of tasks that agents remember, and that a restored log may lack.
+    There is no answer.
+    """
 
     ends: Few[Status]
 
@@ -217,7 +225,7 @@ class PollJobs(Message, frozen=True):
     """The heartbeat of a scheduler process. Answer: AssignJobs."""
 
     token: Id[str]
-    """As in StartSchedulers."""
+    """The secret that identifies the scheduler process, as in StartSchedulers."""
     ended: Few[tuple[int, Id[str]]] = ()
     """(epoch, reason) of the assigned schedulers that have ended."""
     refused: Few[int] = ()
@@ -225,7 +233,9 @@ class PollJobs(Message, frozen=True):
 
 
 class AssignJobs(Message, frozen=True):
-    """Lists all schedulers that a process must run, as (epoch, job). An epoch identifies one start of a scheduler."""
+    """The leader's list of all schedulers that a process must run, as (epoch, job). An epoch identifies one start of a
+    scheduler.
+    """
 
     sequence: int
     """Increases with each message, so that a delayed list is ignored."""
@@ -243,7 +253,9 @@ def scheduler_mailbox(epoch: int) -> str:
 
 
 class StartSchedulers(Message, frozen=True):
-    """Starts a scheduler process with the rights of `principal`. The secret `token` identifies the process."""
+    """A request to start a scheduler process with the rights of `principal`. The secret `token` identifies
+    the process.
+    """
 
     token: Id[str]
     principal: Id[Principal]
@@ -251,28 +263,28 @@ class StartSchedulers(Message, frozen=True):
 
 
 class StopSchedulers(Message, frozen=True):
-    """Kills the scheduler process with this token."""
+    """A request to kill the scheduler process with this token."""
 
     token: Id[str]
 
 
 class SchedulersExited(Message, frozen=True):
-    """A scheduler process has exited without being stopped, or could not be started."""
+    """A notification that a scheduler process has exited without being stopped, or could not be started."""
 
     token: Id[str]
     text: Id[str]
 
 
 class StopScheduler(Message, frozen=True):
-    """Stops the actor of a scheduler that is no longer assigned."""
+    """A message that stops the actor of a job's scheduler that is no longer assigned to its process."""
 
 
 class SchedulerEnded(Message, frozen=True):
-    """The sender, the actor of a scheduler, has ended for this reason."""
+    """A notification from the actor of a job's scheduler that it has ended, with the reason."""
 
     text: Id[str]
     was_refused: bool = False
-    """See `PollJobs.refused`."""
+    """Whether the scheduler ended because the cluster refused to read or write its log."""
 
 
 # -- progress, which a scheduler reports to the leader for `status` and the web page -----------------------------------
@@ -297,7 +309,7 @@ FaultKind = Literal[
 
 
 class Fault(Value, frozen=True):
-    """Something that keeps a job from its goal. A report has at most one of each kind."""
+    """A problem that keeps a job from its goal, as its scheduler reports it. A report has at most one of each kind."""
 
     kind: FaultKind
     count: int = 1
@@ -308,7 +320,7 @@ class Fault(Value, frozen=True):
 
 
 class Pending(Value, frozen=True):
-    """Equal tasks that wait for an offer."""
+    """A group of a job's identical tasks that wait for an offer."""
 
     name: Id[str]
     """Their group in a batch; otherwise empty."""
@@ -328,7 +340,7 @@ class ScaleDecision(Value, frozen=True):
 
 
 class Scaling(Value, frozen=True):
-    """The rules of a service that scales by itself, its latest number, and its latest decision."""
+    """The autoscaling state of a service: its rules, its latest metric value, and its latest decision."""
 
     min_copies: int
     max_copies: int
@@ -340,7 +352,9 @@ class Scaling(Value, frozen=True):
 
 
 class Progress(Value, frozen=True):
-    """The state of a job in numbers. They count a service's or a batch's instances, or a cron job's kept runs."""
+    """The progress of a job in numbers, as its scheduler reports it. The numbers count a service's or a batch's
+    instances, or a cron job's kept runs.
+    """
 
     wanted: int = 0
     running: int = 0
@@ -374,7 +388,7 @@ class Progress(Value, frozen=True):
     excused: int = 0
     """A service's instances that a drain has stopped within the minimum."""
     slow_stop: Id[str] = ""
-    """Tells of an instance that was killed at the end of its `kill_grace`."""
+    """A text about an instance that was killed at the end of its `kill_grace`."""
     volume_names: Few[Id[str]] = ()
     """The names in a service's tables `volume`."""
 
@@ -391,8 +405,9 @@ class Progress(Value, frozen=True):
 
 
 class ReportProgress(Message, frozen=True):
-    """From the scheduler of a job, when its progress has changed: after an instruction, or else at most once a
-    second. There is no answer."""
+    """A scheduler's message to the leader when its job's progress has changed: after an instruction, or else at most
+    once a second. There is no answer.
+    """
 
     framework_id: Id[FrameworkId]
     progress: Progress
@@ -402,15 +417,15 @@ class ReportProgress(Message, frozen=True):
 
 
 class JobWait(Value, frozen=True):
-    """All that the master must know of a job while it has no scheduler."""
+    """The demands and wake-up conditions of a dormant job, which the master watches while the job has no scheduler."""
 
     progress: Progress
     demands: Few[Demand] = ()
-    """Empty: it wants no offers."""
+    """The tasks that the job waits to launch. Empty: it wants no offers."""
     until_us: int = 0
     """When it needs its scheduler again; 0: at no set time."""
     awaited: Few[Id[FrameworkId]] = ()
-    """It also does when one of these has ended."""
+    """The jobs that it waits for. It needs its scheduler again when one of them has ended."""
     running: Few[tuple[Id[TaskId], Id[AgentId]]] = ()
     """Its tasks and their agents, without sidecars. It needs its scheduler when one of them no longer simply runs."""
     is_held_by_restore: bool = False
@@ -418,8 +433,9 @@ class JobWait(Value, frozen=True):
 
 
 class ReportWait(Message, frozen=True):
-    """From the scheduler of a job that has nothing to do. If the master agrees, it stops the scheduler. There is no
-    answer."""
+    """A scheduler's message to the leader that its job has nothing to do but wait. If the master agrees, it stops the
+    scheduler. There is no answer.
+    """
 
     framework_id: Id[FrameworkId]
     next_index: int
@@ -428,20 +444,20 @@ class ReportWait(Message, frozen=True):
 
 
 class SendMail(Message, frozen=True):
-    """The leader asks its port `mail` to tell users about their Slurm jobs. Answer: MailSent."""
+    """The leader's request to its port `mail` to email users about their Slurm jobs. Answer: MailSent."""
 
     changes: Few[Data]
     """For each job, a JSON list of its rows of the query `slurm/jobs` before and after a change."""
 
 
 class MailSent(Message, frozen=True):
-    """The end of a SendMail."""
+    """The reply to a request to send mail (SendMail), with the error if there was one."""
 
     error: Id[str] = ""
 
 
 class SendNotice(Message, frozen=True):
-    """The leader asks its port `notices` to tell of a job's end. There is no answer."""
+    """The leader's request to its port `notices` to send a notification of a job's end. There is no answer."""
 
     recipients: Text
     framework_id: Id[FrameworkId]

@@ -1,4 +1,6 @@
-"""The message that stands for a frame of the lane in a simulation. Real frames have sockets of their own."""
+"""The message that simulates a frame of the lane, the direct connection to the workers of users' actors. Real frames
+have sockets of their own.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,7 @@ from mesos_actor.protocol.messages.bounds import Data
 
 
 class LaneFrame(Message, frozen=True):
-    """A request to a worker of users' actors, or with `is_reply` its reply."""
+    """A simulated frame with a request to a worker of users' actors, or with `is_reply` its reply."""
 
     frame: Data
     is_reply: bool = False

@@ -21,13 +21,13 @@ class OperationStatus(Value, frozen=True):
     text: Text = ""
     agent_id: Id[AgentId] = AgentId("")
     framework_id: Id[FrameworkId] = FrameworkId("")
-    """Empty: an operator's."""
+    """The framework that has requested the operation; empty for an operator's."""
     principal: Id[Principal] = Principal("")
     kind: Kind | None = None
     version: Id[str] = ""
     """The random name of the agent's resources after the operation. An update that has it must be acknowledged."""
     cause: Id[str] = ""
-    """As in `OperationResult`."""
+    """Why the operation was invalid, for programs, as in `OperationResult`."""
 
 
 MovePhase = Literal["sending", "sent", "receiving", "received", "arrived"]
@@ -35,7 +35,7 @@ ByteCount = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class MovedRoom(Value, frozen=True):
-    """What is kept for a service on the host to which a volume of its tasks is moving."""
+    """The capacity that is kept for a service on the host to which a volume of its tasks is moving."""
 
     framework_id: Id[FrameworkId]
     resources: Resources
@@ -79,11 +79,11 @@ class VolumeMove(Value, frozen=True):
 
 
 class ResourceState(Value, frozen=True):
-    """An agent's resources after its operations."""
+    """An agent's resources after its reservations and volume operations."""
 
     total: Resources
     version: Id[str] = ""
-    """That of its last operation; empty before the first."""
+    """The version of the agent's last operation; empty before the first."""
     finished: Many[OperationStatus] = ()
     """The operations that their frameworks have not acknowledged, and the latest of operators."""
     count: int = 0
@@ -92,8 +92,10 @@ class ResourceState(Value, frozen=True):
 
 
 class ChangeResources(Message, frozen=True):
-    """Operator: apply these operations to unused resources of one agent, all or none. Offers in the way are rescinded.
-    Answer: OperationResult once the agent has them on disk; its reason is `conflict` if the resources are not free."""
+    """An operator's request to apply operations to unused resources of one agent, all or none. Offers in the way are
+    rescinded. Answer: OperationResult once the agent has them on disk; its reason is `conflict` if the resources are
+    not free.
+    """
 
     operation_id: Id[OperationId]
     agent_id: Id[AgentId]
@@ -101,23 +103,27 @@ class ChangeResources(Message, frozen=True):
 
 
 class ApplyOperations(Message, frozen=True):
-    """Master to agent: store these operations. An agent whose resources are not at `base_version` has missed an
-    earlier message, and registers again instead. Answer: OperationUpdate."""
+    """The master's request to an agent to store operations on reservations and volumes. An agent whose resources are
+    not at `base_version` has missed an earlier message, and registers again instead. Answer: OperationUpdate.
+    """
 
     term: Term
     base_version: Id[str]
     status: OperationStatus
     operations: Few[ResourceOperation]
     attempt: int = 0
-    """That of the agent's registration. The master has dropped an operation that is older than the latest one."""
+    """The `attempt` of the agent's registration. The master has dropped an operation that is older than the
+    latest one.
+    """
     moves: Few[VolumeMove] = ()
     """All of the agent's moves after the operations, of which there may be none."""
 
 
 class MoveVolume(Message, frozen=True):
-    """Move a volume, with those that belong to it, to another agent. If `target` is `source`, the volume stays, and a
-    move that can still be undone is cancelled. Answer: OperationResult once the move has begun; the query `volumes`
-    shows how it goes on."""
+    """A request to move a volume, with those that belong to it, to another agent. If `target` is `source`, the volume
+    stays, and a move that can still be undone is cancelled. Answer: OperationResult once the move has begun; the query
+    `volumes` shows how it goes on.
+    """
 
     operation_id: Id[OperationId]
     role: Id[str]
@@ -131,8 +137,9 @@ class MoveVolume(Message, frozen=True):
 
 
 class TransferReport(Message, frozen=True):
-    """How far one side is with copying the files of a move; from the port `transfers` to its agent, and on to the
-    leader."""
+    """A progress report of one side of a volume's move; from the port `transfers` to its agent, and on to the
+    leader.
+    """
 
     move_id: Id[str]
     key: Id[str] = ""
@@ -151,20 +158,22 @@ class TransferReport(Message, frozen=True):
 
 
 class PollTransfer(Message, frozen=True):
-    """Leader to agent: go on with copying, given the other side's last report. Answer: TransferReport."""
+    """The leader's request to an agent to continue copying a volume, with the other side's last report. Answer:
+    TransferReport.
+    """
 
     term: Term
     peer: TransferReport
 
 
 class OperationUpdate(Message, frozen=True):
-    """The state of an operation; from agent to master, and from master to framework."""
+    """A status update of a resource operation; from agent to master, and from master to framework."""
 
     status: OperationStatus
 
 
 class AcknowledgeOperation(Message, frozen=True):
-    """The framework has seen the outcome of an operation. Also travels from master to agent."""
+    """A framework's acknowledgement of a resource operation's outcome. Also travels from master to agent."""
 
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
@@ -172,7 +181,9 @@ class AcknowledgeOperation(Message, frozen=True):
 
 
 class ReconcileOperations(Message, frozen=True):
-    """Requests the state of operations, given as (operation, agent or empty); an empty list: all that are known."""
+    """A framework's query for the state of resource operations, given as (operation, agent or empty); an empty list:
+    all that are known.
+    """
 
     framework_id: Id[FrameworkId]
     operations: Few[tuple[Id[OperationId], Id[AgentId]]] = ()
@@ -187,9 +198,9 @@ class VolumeDirectory(Value, frozen=True):
     role: str
     volume_id: str
     version: str
-    """That of the operation that created it."""
+    """The version of the operation that created the directory."""
     root: str = ""
-    """As in Details."""
+    """The directory of an additional disk, as in Details. Empty: the disk of the work directory."""
 
 
 class BoundVolume(Value, frozen=True):
@@ -200,15 +211,19 @@ class BoundVolume(Value, frozen=True):
     read_only: bool = False
     shared: bool = False
     borrowed: bool = False
-    """As in VolumeMount. Its owner and permissions must stay as they are."""
+    """Whether the container only borrows the volume, as in VolumeMount. Its owner and permissions must stay as they
+    are.
+    """
 
 
 UNMEASURED = -1
-"""In place of a volume's use: it may have changed since it was measured."""
+"""The placeholder for a volume's used bytes when they may have changed since they were measured."""
 
 
 class TendVolume(Message, frozen=True):
-    """To the port `volumes`: create, delete, measure or limit a directory. May be repeated. Answer: VolumeTended."""
+    """A request to the port `volumes` to create, delete, measure or limit a volume's directory. May be repeated.
+    Answer: VolumeTended.
+    """
 
     action: Literal["create", "delete", "measure", "limit"]
     directory: VolumeDirectory
@@ -217,7 +232,9 @@ class TendVolume(Message, frozen=True):
 
 
 class VolumeTended(Message, frozen=True):
-    """The port has carried out `request`, durably, unless there is an `error`."""
+    """The reply that the port `volumes` has carried out `request` on a directory, durably, unless there is an
+    `error`.
+    """
 
     request: TendVolume
     error: str = ""
@@ -227,7 +244,9 @@ class VolumeTended(Message, frozen=True):
 
 
 class RunTransfer(Message, frozen=True):
-    """To the port `transfers`: begin or continue one side of a move. Answer: TransferReport, at once."""
+    """A request to the port `transfers` to begin or continue one side of a volume's move. Answer: TransferReport, at
+    once.
+    """
 
     move: VolumeMove
     directories: tuple[VolumeDirectory, ...]
@@ -239,13 +258,15 @@ class RunTransfer(Message, frozen=True):
 
 
 class EndTransfer(Message, frozen=True):
-    """To the port `transfers`: stop and forget a transfer, if it exists."""
+    """A request to the port `transfers` to stop and forget a volume's transfer, if it exists."""
 
     move_id: str
 
 
 class ResourcesRecord(Record, frozen=True):
-    """An agent's key `resources`: all that operations have made. One record, so that a crash keeps all or nothing."""
+    """An agent's record of all its dynamic reservations and volumes, under the key `resources`. One record, so that a
+    crash keeps all or nothing.
+    """
 
     checkpointed: Resources = Resources()
     """Dynamic reservations and volumes."""
@@ -256,5 +277,5 @@ class ResourcesRecord(Record, frozen=True):
     to_create: tuple[VolumeDirectory, ...] = ()
     to_delete: tuple[VolumeDirectory, ...] = ()
     count: int = 0
-    """As in ResourceState."""
+    """The number of versions so far, as in ResourceState."""
     moves: tuple[VolumeMove, ...] = ()

@@ -1,4 +1,4 @@
-"""What the server of the web page asks for a viewer."""
+"""The queries that the web page's server sends on behalf of a viewer."""
 
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -9,16 +9,16 @@ from mesos_actor.protocol.messages.questions import Query
 
 
 class AskOnBehalf(Message, frozen=True):
-    """A gateway's client has a question. The leader answers it with the rights of `principal`."""
+    """A query that a gateway forwards for its client. The leader answers it with the rights of `principal`."""
 
     operation_id: Id[OperationId]
-    """The same as in `question`."""
+    """The operation id of the forwarded query in `question`."""
     principal: Id[Principal]
     question: Query | QueryHistory | ReadJob
 
 
 class ReadReport(Message, frozen=True):
-    """Asks the port `reports` for a job's report and curves. Answer: an OperationResult whose data is JSON."""
+    """A request to the port `reports` for a job's report and curves. Answer: an OperationResult whose data is JSON."""
 
     operation_id: Id[OperationId]
     viewer: Id[Principal]

@@ -1,4 +1,4 @@
-"""What every client needs: queries, the search for the leader, and the general answers.
+"""The messages that every client needs: queries, leader discovery, and the general replies.
 
 Each command loads this module, so it imports no other messages. `clients` and `scheduler` pass its names on.
 """
@@ -15,22 +15,23 @@ if TYPE_CHECKING:
 
 
 MAX_HOLD_MS = 60_000
+"""The longest time for which the leader holds back its answer to a long-polling query."""
 CONDITIONS: Mapping[str, Callable[["JobRow"], bool]] = {
     "started": lambda row: row["state"] != "disconnected",
     "over": lambda row: row["state"] == "removed" and not row.get("stopping"),
 }
-"""What a query can wait for, as tests of a framework's row: its scheduler runs or has ended; it has ended, and so has
-its last task."""
+"""The conditions that a query can wait for, as tests of a framework's row: its scheduler runs or has ended; it has
+ended, and so has its last task.
+"""
 MAX_PAGE = 1_000
 """The maximum number of rows in one reply."""
 
 
 class Query(Message, frozen=True):
-    """Queries the cluster's state. `what`: `status`, `agents`, `frameworks`, `tasks`, `offers`, `roles`, `why`,
-    `events`, `maintenance`, `problems`, `access`, `audit`, `secrets`, `quotas`, `resources`, `volumes`, `keys`,
-    `cluster-keys`, `queue`, `timeline`, `shares`.
-    `match` filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`).
-    Answer: QueryResult, or Refused.
+    """A client's query of the cluster's state. `what`: `status`, `agents`, `frameworks`, `tasks`, `offers`, `roles`,
+    `why`, `events`, `maintenance`, `problems`, `access`, `audit`, `secrets`, `quotas`, `resources`, `volumes`, `keys`,
+    `cluster-keys`, `queue`, `timeline`, `shares`. `match` filters by field equality (`{"framework_id": …, "task_id": …,
+    "state": …}`). Answer: QueryResult, or Refused.
 
     `endpoints` lists the ready tasks of `{"service": …}`. `fit` says why no host can take a task; see `Needs`."""
 
@@ -47,7 +48,9 @@ class Query(Message, frozen=True):
 
 
 class QueryResult(Message, frozen=True):
-    """One page of results. `rows`: one JSON object each. `next`: the cursor of the next page, empty on the last."""
+    """The reply to a query: one page of results. `rows`: one JSON object each. `next`: the cursor of the next page,
+    empty on the last.
+    """
 
     operation_id: Id[OperationId]
     rows: Few[Row] = ()
@@ -55,13 +58,13 @@ class QueryResult(Message, frozen=True):
 
 
 class WhoLeads(Message, frozen=True):
-    """Asks for the address of the leading master. Any master answers with Leader."""
+    """A query for the address of the leading master. Any master answers with Leader."""
 
     operation_id: Id[OperationId] = OperationId("")
 
 
 class Leader(Message, frozen=True):
-    """The address of the leading master; empty if unknown. Answer to WhoLeads."""
+    """A reply with the address of the leading master; empty if unknown. Answer to WhoLeads."""
 
     address: Id[Address]
     operation_id: Id[OperationId] = OperationId("")
@@ -77,7 +80,7 @@ class OperationResult(Message, frozen=True):
     reason: Text = ""
     """Why not, as a word for programs, such as `invalid` or `unknown`."""
     text: Text = ""
-    """The same for people."""
+    """Why it has failed, for people."""
     data: Data = b""
     """The answer's content, for operations that have one."""
     cause: Text = ""
@@ -92,7 +95,8 @@ OTHER_TERM = "other-term"
 
 
 class Refused(Message, frozen=True):
-    """A message was not acted on. `fatal`: the sender's session is over (removed, failed over, not authorized).
+    """The reply that refuses a message, with the reason. `fatal`: the sender's session is over (removed, failed over,
+    not authorized).
 
     Reasons: `not-leading` (`leader` names the leader, if known), `not-subscribed`, `removed`, `failed-over`, `moved` (a
     native driver uses another gateway now), `invalid`, `unauthorized`, `malformed`, `unknown-message`, `full`,

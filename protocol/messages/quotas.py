@@ -34,8 +34,9 @@ class Quota(Value, frozen=True):
 
 
 class UpdateQuotas(Message, frozen=True):
-    """Operator: replace the quotas of these roles, all or none. An empty quota removes the role's quota. Answer:
-    OperationResult."""
+    """An operator's request to replace the quotas of these roles, all or none. An empty quota removes the role's quota.
+    Answer: OperationResult.
+    """
 
     operation_id: Id[OperationId]
     quotas: Few[Quota]
@@ -46,14 +47,14 @@ class UpdateQuotas(Message, frozen=True):
 
 
 class TimeLimit(Value, frozen=True):
-    """How long the tasks of a role and the roles below it, or those in a partition, may run."""
+    """An operator's limit on the running time of the tasks in a role and the roles below it, or in a partition."""
 
     scope: Literal["role", "partition"]
     name: Id[str]
     default_ms: int = 0
-    """For a task that has no limit; 0: no default."""
+    """The time limit of a task that has none; 0: no default."""
     max_ms: int = 0
-    """0: no maximum."""
+    """The longest time limit that a task may have; 0: no maximum."""
     idle_ms: int = 0
     """Only for a role: the idle limit of a task that has none; 0: no default."""
 
@@ -63,7 +64,9 @@ class TimeLimit(Value, frozen=True):
 
 
 class UpdateTimeLimit(Message, frozen=True):
-    """Operator: replace the time limit of a role or a partition. An empty one removes it. Answer: OperationResult."""
+    """An operator's request to replace the time limit of a role or a partition. An empty one removes it. Answer:
+    OperationResult.
+    """
 
     operation_id: Id[OperationId]
     limit: TimeLimit

@@ -15,42 +15,47 @@ from mesos_actor.protocol.messages.bounds import Few, Id
 from mesos_actor.protocol.releases import FIRST_ROLLING
 
 MAX_BACKUP_BYTES = 1 << 30
-"""Larger registry backup files are refused unread. 100,000 agents with their attributes take about 40 MB."""
+"""The largest registry backup file; a larger one is refused unread. 100,000 agents with their attributes take about 40
+MB.
+"""
 DISK_CONDITION = "disk"
-"""A leading replica reports a master's full or read-only disk as the condition `disk of HOST:PORT`."""
+"""The kind of condition (`disk of HOST:PORT`) by which the leader reports a master's full or read-only disk."""
 SLOW_DISK_CONDITION = "slow disk"
-"""A leading replica reports a disk that is much slower than the others as the condition `slow disk of HOST:PORT`."""
+"""The kind of condition (`slow disk of HOST:PORT`) by which the leader reports a disk much slower than the others."""
 SILENT_CONDITION = "silence"
-"""A leading replica reports a follower that does not answer as the condition `silence of HOST:PORT`."""
+"""The kind of condition (`silence of HOST:PORT`) by which the leader reports a follower that does not answer."""
 WAITING = "waiting"
+"""The reason in an answer to ChangeMasters when the leader cannot judge the request yet."""
 CHANGING = "changing"
+"""The reason in an answer to ChangeMasters while the change is in progress."""
 UNCHANGED = "unchanged"
-"""Reasons in the answer to ChangeMasters: the leader cannot judge the request yet; the change is in progress; the
-committed list is as the request wants it."""
+"""The reason in an answer to ChangeMasters when the committed list of masters is as the request wants it."""
 MAX_REPLICAS = 7
-"""Masters per cluster. Each stores the registry, and every write waits for a majority."""
+"""The most masters in a cluster. Each stores the registry, and every write waits for a majority."""
 
 
 class Timings(Value, frozen=True):
     """The shortest and the longest of a daemon's last few samples of one duration."""
 
     least_us: int
-    """0 while there are too few samples."""
+    """The shortest sample; 0 while there are too few samples."""
     most_us: int
 
 
 class Origin(Value, frozen=True):
-    """Identifies a sending replica. `cluster_id` is empty until known; `storage_id` names its disk, not its host."""
+    """The identity and term of the Raft replica that has sent a message. `cluster_id` is empty until known;
+    `storage_id` names its disk, not its host.
+    """
 
     cluster_id: ClusterId
     storage_id: str
     term: Term
     release: str = str(FIRST_ROLLING)
-    """The sender's, without its patch number."""
+    """The sender's release, without its patch number."""
 
 
 class LogEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One entry of the log."""
+    """One entry of the Raft log."""
 
     index: int
     term: Term
@@ -58,8 +63,10 @@ class LogEntry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class RequestVote(Message, frozen=True):
-    """Requests a vote for the term in `origin`. `pre`: a pre-vote (dissertation 9.6), which changes no term.
-    `transfer`: the leader requested this election, so the rule that protects a live leader does not apply."""
+    """A Raft candidate's request for a vote for the term in `origin`. `pre`: a pre-vote (dissertation 9.6), which
+    changes no term. `transfer`: the leader requested this election, so the rule that protects a live leader does not
+    apply.
+    """
 
     origin: Origin
     last_index: int
@@ -69,7 +76,7 @@ class RequestVote(Message, frozen=True):
 
 
 class Vote(Message, frozen=True):
-    """Answer to RequestVote; `term` is the requested term."""
+    """A Raft replica's answer to RequestVote; `term` is the requested term."""
 
     origin: Origin
     term: Term
@@ -78,8 +85,9 @@ class Vote(Message, frozen=True):
 
 
 class AppendEntries(Message, frozen=True):
-    """The leader's entries after (`prev_index`, `prev_term`); none for a heartbeat. The answer echoes `round`. Reads
-    wait until a majority has confirmed their round."""
+    """The Raft leader's message with its log entries after (`prev_index`, `prev_term`); none for a heartbeat. The
+    answer echoes `round`. Reads wait until a majority has confirmed their round.
+    """
 
     origin: Origin
     prev_index: int
@@ -96,8 +104,9 @@ class AppendEntries(Message, frozen=True):
 
 
 class Appended(Message, frozen=True):
-    """Answer to AppendEntries. `ok`: the follower's log matches and is durable up to `next_index` - 1. Otherwise the
-    leader must resend from `next_index`; 0 means that it is not the leader of the term in `origin`."""
+    """A Raft follower's answer to AppendEntries. `ok`: the follower's log matches and is durable up to `next_index` -
+    1. Otherwise the leader must resend from `next_index`; 0 means that it is not the leader of the term in `origin`.
+    """
 
     origin: Origin
     round: int
@@ -114,7 +123,7 @@ class Appended(Message, frozen=True):
 
 
 class InstallChunk(Message, frozen=True):
-    """A chunk of the leader's snapshot of the entries up to `index`. `checksum` covers the whole snapshot."""
+    """A chunk of the Raft leader's snapshot of the entries up to `index`. `checksum` covers the whole snapshot."""
 
     origin: Origin
     round: int
@@ -126,7 +135,9 @@ class InstallChunk(Message, frozen=True):
 
 
 class ChunkTaken(Message, frozen=True):
-    """Reports how much of the snapshot at `index` was received. The leader continues from there."""
+    """A Raft follower's report of how much of the snapshot at `index` it has received. The leader continues
+    from there.
+    """
 
     origin: Origin
     round: int
@@ -135,13 +146,14 @@ class ChunkTaken(Message, frozen=True):
 
 
 class TakeOver(Message, frozen=True):
-    """The leader asks an up-to-date follower to start an election now (dissertation 3.10, TimeoutNow)."""
+    """The Raft leader's request to an up-to-date follower to start an election now (dissertation 3.10, TimeoutNow)."""
 
     origin: Origin
 
 
 class Hello(Message, frozen=True):
-    """Introduces a replica that founds a cluster, replaces a lost disk or joins. Answer: Hello with `answer` set.
+    """The handshake message of a Raft replica that founds a cluster, replaces a lost disk or joins. Answer: Hello with
+    `answer` set.
 
     An initialized member participates only once it knows that all members are initialized. If the cluster's records
     list another disk under its name, it has lost its disk and must report that instead of voting.
@@ -170,13 +182,13 @@ class Hello(Message, frozen=True):
 
 
 class DescribeMember(Message, frozen=True):
-    """Requests the status of any replica. Answer: MemberDescription."""
+    """A query for the status of any Raft replica. Answer: MemberDescription."""
 
     operation_id: Id[OperationId]
 
 
 class Peer(Value, frozen=True):
-    """The leader's view of a follower: its last durable index and the time since its last answer."""
+    """The Raft leader's view of a follower: its last durable index and the time since its last answer."""
 
     name: str
     match_index: int
@@ -186,9 +198,10 @@ class Peer(Value, frozen=True):
 
 
 class MemberDescription(Message, frozen=True):
-    """A replica's status. `state`: `leader`, `follower`, `candidate`, `founding` (waits for the other members),
-    `learner` (replaces a lost disk, cannot vote yet), `joining` (waits to be added). `silent_ms`: time since the
-    leader's last message; -1: none yet. Only a leader sets `peers`."""
+    """A reply with a Raft replica's status. `state`: `leader`, `follower`, `candidate`, `founding` (waits for the other
+    members), `learner` (replaces a lost disk, cannot vote yet), `joining` (waits to be added). `silent_ms`: time since
+    the leader's last message; -1: none yet. Only a leader sets `peers`.
+    """
 
     operation_id: OperationId
     name: str
@@ -213,13 +226,14 @@ class MemberDescription(Message, frozen=True):
     removed: tuple[str, ...] = ()
     """Former masters."""
     version: str = ""
-    """Of its mesos-actor."""
+    """The replica's version of mesos-actor."""
 
 
 class ChangeMasters(Message, frozen=True):
-    """Operator, to the leading replica: add or remove the master at `name` (`host:port`). Each request takes the change
-    a step further, so repeat it. Answer: Refused with `not-leading`, or an OperationResult that is never `ok`, with the
-    reason WAITING, CHANGING, UNCHANGED (which after CHANGING means that it is done) or `invalid`."""
+    """An operator's request to the leading replica to add or remove the master at `name` (`host:port`). Each request
+    takes the change a step further, so repeat it. Answer: Refused with `not-leading`, or an OperationResult that is
+    never `ok`, with the reason WAITING, CHANGING, UNCHANGED (which after CHANGING means that it is done) or `invalid`.
+    """
 
     operation_id: OperationId
     name: str
@@ -227,16 +241,18 @@ class ChangeMasters(Message, frozen=True):
 
 
 class TransferLeadership(Message, frozen=True):
-    """Operator, to the leading replica: transfer leadership to the master at `to` (`host:port`; empty: the most
-    up-to-date one). Answer: OperationResult, once another master leads or the transfer fails."""
+    """An operator's request to the leading replica to transfer leadership to the master at `to` (`host:port`; empty:
+    the most up-to-date one). Answer: OperationResult, once another master leads or the transfer fails.
+    """
 
     operation_id: OperationId
     to: str = ""
 
 
 class ReadRegistry(Message, frozen=True):
-    """Operator: read the whole registry in pieces. Use `index` 0 first, then the `index` of the answer. A follower
-    serves only `stale` reads, from its applied state. Answer: RegistryPiece, or Refused."""
+    """An operator's request to read the whole registry in pieces. Use `index` 0 first, then the `index` of the answer.
+    A follower serves only `stale` reads, from its applied state. Answer: RegistryPiece, or Refused.
+    """
 
     operation_id: OperationId
     stale: bool = False
@@ -261,11 +277,15 @@ class RegistryPiece(Message, frozen=True):
 
 
 class WatchMasters(Message, frozen=True):
-    """Asks a master for the list of masters. Answer: MasterList, now and after each change while the link lasts."""
+    """A request to a master to subscribe to the list of masters. Answer: MasterList, now and after each change while
+    the link lasts.
+    """
 
 
 class MasterList(Message, frozen=True):
-    """The present and the former masters, as `host:port`. A newer list has more `changes`; with 0 it says nothing."""
+    """A message that lists the present and the former masters, as `host:port`. A newer list has more `changes`; with 0
+    it says nothing.
+    """
 
     changes: int = 0
     names: Few[Id[str]] = ()

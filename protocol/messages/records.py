@@ -19,7 +19,7 @@ from mesos_actor.protocol.resources.ranges import Ranges
 from mesos_actor.protocol.task_state import TaskState
 
 USER_KEY = "user/"
-"""How the keys of the records that a framework's author persists begin."""
+"""The key prefix of the records that a framework's author persists."""
 MAX_KEPT_BYTES = 1 << 20
 """Size limit of a record that a framework's author persists."""
 
@@ -42,7 +42,7 @@ class Location(Value, frozen=True):
 
 
 class SubscriptionRecord(Record, frozen=True):
-    """A framework's key `subscription`: the id to resubscribe with; empty before the first answer."""
+    """A framework's record (key `subscription`) of the id to resubscribe with; empty before the first answer."""
 
     framework_id: FrameworkId
     operation_id: OperationId = OperationId("")
@@ -58,14 +58,15 @@ class SubscriptionRecord(Record, frozen=True):
 
 
 class UserRecord(Record, frozen=True):
-    """A framework's key `user/<key>`: opaque data persisted by the framework's own code. Also an agent's keys
-    `accounting…` (features/history/accountant.py)."""
+    """A record (key `user/<key>`) of opaque data that a framework's own code persists. Also used for an agent's keys
+    `accounting…` (features/history/accountant.py).
+    """
 
     data: bytes
 
 
 class AgentIdentityRecord(Record, frozen=True):
-    """An agent's key `identity`: its id, its cluster, and the newest leader term it has accepted."""
+    """An agent's record (key `identity`) of its id, its cluster, and the newest leader term it has accepted."""
 
     registration: str
     """Generated once for this work directory, before the first RegisterAgent."""
@@ -75,7 +76,7 @@ class AgentIdentityRecord(Record, frozen=True):
     location: Location = Location()
     """Where the work directory was when it was used last: a copy of it elsewhere is another agent."""
     was_stopped: bool = False
-    """The host was stopped in order, and no agent has recovered its tasks since."""
+    """The host was shut down gracefully, and no agent has recovered its tasks since."""
     resources: Resources = Resources()
     """What the host had at the last start, unless that was less than before and no operator has accepted it."""
     found_gpus: int = 0
@@ -97,8 +98,9 @@ class AgentIdentityRecord(Record, frozen=True):
 
 
 class AgentFrameworkRecord(Record, frozen=True):
-    """An agent's key `framework/<framework>`: a framework that has tasks or executors here. Under
-    `owner/<framework>`, with only principal and roles: a framework that has left sandboxes here."""
+    """An agent's record (key `framework/<framework>`) of a framework that has tasks or executors here. Under
+    `owner/<framework>`, with only principal and roles: a framework that has left sandboxes here.
+    """
 
     framework_id: FrameworkId
     info: FrameworkInfo
@@ -117,7 +119,9 @@ def stream_key(framework_id: FrameworkId, run_id: ContainerId) -> str:
 
 
 class TaskRecord(Record, frozen=True):
-    """An agent's key `task/<framework>/<task>`: a task that was accepted; kept until its end is acknowledged."""
+    """An agent's record (key `task/<framework>/<task>`) of a task that was accepted; kept until its end is
+    acknowledged.
+    """
 
     framework_id: FrameworkId
     role: Role
@@ -134,8 +138,9 @@ class TaskRecord(Record, frozen=True):
 
 
 class ArrayRecord(Record, frozen=True):
-    """An agent's key `array/<framework>/<seed>`: the tasks of one `RunTasks.queued_indexes`. It stands for the records
-    that these do not have of their own."""
+    """An agent's record (key `array/<framework>/<seed>`) of an array: the tasks of one `RunTasks.queued_indexes`. It
+    stands for the records that these do not have of their own.
+    """
 
     framework_id: FrameworkId
     role: Role
@@ -151,7 +156,7 @@ class ArrayRecord(Record, frozen=True):
 
 
 class ExecutorRecord(Record, frozen=True):
-    """An agent's key `executor/<framework>/<executor>`: a custom executor whose container was asked for."""
+    """An agent's record (key `executor/<framework>/<executor>`) of a custom executor whose container was asked for."""
 
     framework_id: FrameworkId
     role: Role
@@ -190,8 +195,9 @@ class CheckState(Value, frozen=True):
 
 
 class StreamRecord(Record, frozen=True):
-    """An agent's key `stream/<framework>/<run>`: a task's state and unacknowledged updates. After all are acknowledged,
-    this record outlives the TaskRecord for as long as the sandbox exists."""
+    """An agent's record (key `stream/<framework>/<run>`) of a task's state and unacknowledged updates. After all are
+    acknowledged, this record outlives the TaskRecord for as long as the sandbox exists.
+    """
 
     framework_id: FrameworkId
     task_id: TaskId
@@ -201,11 +207,11 @@ class StreamRecord(Record, frozen=True):
     """The number in the next update's id."""
     running_since_us: int = 0
     pending: tuple[Status, ...] = ()
-    """Oldest first."""
+    """The unacknowledged updates, oldest first."""
     received: tuple[str, ...] = ()
     """The executor's ids of its newest updates, used to detect duplicates."""
     history: tuple[tuple[int, str, str, str], ...] = ()
-    """As in TaskReport; empty where `ended` has it."""
+    """The task's states since its launch, as in TaskReport; empty where `ended` has them."""
     ended: TaskReport | None = None
     """The whole task, once it has ended."""
     healthy: bool | None = None

@@ -36,7 +36,9 @@ from mesos_actor.protocol.resources.ranges import contains
 
 
 class ClusterRecord(Record, frozen=True):
-    """Key `cluster`. `next_agent` and `next_framework` are the numbers of the next ids; they never decrease."""
+    """The registry's record of the cluster as a whole (key `cluster`). `next_agent` and `next_framework` are the
+    numbers of the next ids; they never decrease.
+    """
 
     cluster_id: ClusterId
     next_agent: int = 0
@@ -58,7 +60,9 @@ class ClusterRecord(Record, frozen=True):
 
 
 class MemberRecord(Record, frozen=True):
-    """Key `member/<host:port>`: this master's registered disk. Any other disk lacks its votes and log entries."""
+    """The registry's record of a master's disk (key `member/<host:port>`). Any other disk lacks its votes and log
+    entries.
+    """
 
     name: str
     storage_id: str
@@ -66,7 +70,7 @@ class MemberRecord(Record, frozen=True):
 
 
 class AgentRecord(Record, frozen=True):
-    """Key `agent/<id>`. `state`: `admitted`, `unreachable` or `gone`."""
+    """The registry's record of an agent (key `agent/<id>`). `state`: `admitted`, `unreachable` or `gone`."""
 
     agent_id: AgentId
     info: AgentInfo
@@ -81,7 +85,7 @@ class AgentRecord(Record, frozen=True):
 
 
 class GoneAgentsRecord(Record, frozen=True):
-    """Key `gone-agents`: the gone agents that have no record any more, as ranges of the numbers in their ids."""
+    """The registry's list (key `gone-agents`) of gone agents without a record, as ranges of their ids' numbers."""
 
     cluster_id: ClusterId = ClusterId("")
     numbers: tuple[tuple[int, int], ...] = ()
@@ -92,8 +96,10 @@ class GoneAgentsRecord(Record, frozen=True):
 
 
 class FrameworkRecord(Record, frozen=True):
-    """Key `framework/<id>`. `deadline_us`: the wall-clock time of its removal; 0 if last known as connected. A
-    `removed` record stays for a limited time, so that a returning framework learns of its removal."""
+    """The registry's record of a framework (key `framework/<id>`). `deadline_us`: the wall-clock time of its removal; 0
+    if last known as connected. A `removed` record stays for a limited time, so that a returning framework learns of its
+    removal.
+    """
 
     framework_id: FrameworkId
     info: FrameworkInfo
@@ -111,14 +117,16 @@ class FrameworkRecord(Record, frozen=True):
 
 
 class WeightRecord(Record, frozen=True):
-    """Key `weight/<role>`. Thousandths: 1000 is the default weight of 1."""
+    """The registry's record of a role's weight (key `weight/<role>`), in thousandths: 1000 is the default."""
 
     role: Role
     weight_milli: int
 
 
 class QuotaRecord(Record, frozen=True):
-    """Key `quota/<role>`. The fields are those of Quota; a role without guarantees and limits has no record."""
+    """The registry's record of a role's quota (key `quota/<role>`). The fields are those of Quota; a role without
+    guarantees and limits has no record.
+    """
 
     role: Role
     guarantees: dict[str, int] = {}
@@ -131,19 +139,21 @@ class QuotaRecord(Record, frozen=True):
 
 
 class TimeLimitsRecord(Record, frozen=True):
-    """Key `time-limits`."""
+    """The registry's record of all time limits of roles and partitions (key `time-limits`)."""
 
     limits: tuple[TimeLimit, ...]
 
 
 class MaintenanceRecord(Record, frozen=True):
-    """Key `maintenance`."""
+    """The registry's record of the maintenance schedule (key `maintenance`)."""
 
     maintenance: Maintenance
 
 
 class PoolRecord(Record, frozen=True):
-    """Key `pool/<name>`. `revision` counts the operator's changes. One that `is_removed` goes with its last host."""
+    """The registry's record of a pool of hosts (key `pool/<name>`). `revision` counts the operator's changes. A pool
+    that `is_removed` is deleted with its last host.
+    """
 
     name: str
     pool: Pool
@@ -153,7 +163,7 @@ class PoolRecord(Record, frozen=True):
 
 
 class PastUseRecord(Record, frozen=True):
-    """Key `past-use`: the decayed shares that order roles and users, as they were at `time_us`."""
+    """The registry's record (key `past-use`) of the decayed usage that ranks roles and users, as of `time_us`."""
 
     time_us: int
     averages: tuple[tuple[str, str, int], ...]
@@ -163,7 +173,9 @@ class PastUseRecord(Record, frozen=True):
 
 
 class GivenPortsRecord(Record, frozen=True):
-    """Key `given-ports/<owner>`: the ports that tasks may know as one service's, and which no other job may have."""
+    """The registry's record (key `given-ports/<owner>`) of the ports that tasks may know as one service's, and which no
+    other job may have.
+    """
 
     owner: str
     """The service, as `ROLE/NAME`."""
@@ -176,27 +188,27 @@ class GivenPortsRecord(Record, frozen=True):
 
 
 class EventsRecord(Record, frozen=True):
-    """Key `events/<topic>`: the newest events of one topic of the journal, oldest first."""
+    """The registry's record (key `events/<topic>`) of the newest events of one journal topic, oldest first."""
 
     topic: str
     events: tuple[ClusterEvent, ...]
 
 
 class AccessRecord(Record, frozen=True):
-    """Key `access`, in the registry and in an agent's store."""
+    """The record of the access table (key `access`), in the registry and in an agent's store."""
 
     table: AccessTable
 
 
 class AuditRecord(Record, frozen=True):
-    """Key `audit/<principal>`: the newest requests of one principal, oldest first."""
+    """The registry's record (key `audit/<principal>`) of one principal's newest requests, oldest first."""
 
     principal: str
     lines: tuple[AuditLine, ...]
 
 
 class SecretRecord(Record, frozen=True):
-    """Key `secret/<role>/<name>`: an encrypted secret, and who set it when."""
+    """The registry's record (key `secret/<role>/<name>`) of an encrypted secret, and of who set it when."""
 
     path: str
     """`<role>/<name>`"""
@@ -206,13 +218,14 @@ class SecretRecord(Record, frozen=True):
 
 
 class InvitationRecord(Record, frozen=True):
-    """Key `invitation/<id>`. It stays for a while after its last use and its expiry, so that its holder learns why it
-    is refused."""
+    """The registry's record of an invitation (key `invitation/<id>`). It stays for a while after its last use and its
+    expiry, so that its holder learns why it is refused.
+    """
 
     key_id: str
     public: str
     user: str
-    """Empty: it invites agents."""
+    """The invited user. Empty: the invitation is for agents."""
     uses: int
     expires_us: int
     invited_by: str
@@ -221,12 +234,12 @@ class InvitationRecord(Record, frozen=True):
 
 
 class KeyRecord(Record, frozen=True):
-    """Key `key/<id>`: the public key of a user or an agent that has joined."""
+    """The registry's record (key `key/<id>`) of the public key of a user or an agent that has joined."""
 
     key_id: str
     public: str
     user: str
-    """Empty: an agent's."""
+    """The key's user. Empty: the key is an agent's."""
     hostname: str
     """What the host called itself."""
     invitation_id: str
@@ -237,28 +250,30 @@ class KeyRecord(Record, frozen=True):
     retired_until_us: int = 0
     """If set, its agent is gone. Until then the key may still connect, only to be told so."""
     expires_us: int = 0
-    """0: never."""
+    """When the key expires; 0: never."""
     is_expired: bool = False
     """The key admits nobody. A user's record stays so that her jobs keep their credentials for a while, and a job's
     so that the job gets another key."""
 
 
 class BannedKeyRecord(Record, frozen=True):
-    """Key `banned-key/<id>`: a user's key that was revoked, and is refused although files in `authorized/` name it."""
+    """The registry's record (key `banned-key/<id>`) of a user's revoked key, which is refused although files in
+    `authorized/` name it.
+    """
 
     key_id: str
     public: str
 
 
 class HttpSecretRecord(Record, frozen=True):
-    """Key `http-secret/<id>`."""
+    """The registry's record of an HTTP secret's digest (key `http-secret/<id>`)."""
 
     key_id: str
     secret: HttpSecret
     made_by: str
     since_us: int
     expires_us: int = 0
-    """0: never."""
+    """When the secret expires; 0: never."""
     cluster_key_id: str = ""
     """If set, this link or session ends when that key of the cluster is retired."""
 
@@ -268,11 +283,13 @@ class HttpSecretRecord(Record, frozen=True):
 
 
 class SecretFilesRecord(Record, frozen=True):
-    """Key `secret-files`: an AddHttpSecrets has been applied, so the `from_files` of later ones are ignored."""
+    """A marker in the registry (key `secret-files`) that an AddHttpSecrets has been applied, so that the `from_files`
+    of later ones are ignored.
+    """
 
 
 class ClientKeysRecord(Record, frozen=True):
-    """Key `client-keys` in an agent's store: the users' public keys with their principals."""
+    """An agent's record (key `client-keys`) of the users' public keys with their principals."""
 
     clients: tuple[tuple[str, Principal], ...]
     http_secrets: tuple[HttpSecret, ...] = ()
@@ -305,7 +322,7 @@ ClusterRecords = tuple[AnyClusterRecord, ...]
 
 
 class RecordKind(NamedTuple):
-    """Where the records of one class are kept: under the key `<prefix>/<name>`."""
+    """The key scheme of one class of registry records, which are kept under `<prefix>/<name>`."""
 
     prefix: str
     name_field: str = ""
@@ -363,19 +380,20 @@ def read_key(key: str) -> tuple[type[Record], str]:
 
 
 class FoundCluster(Message, frozen=True):
-    """The first command of a new cluster, and the first after a restore from a backup, whose cluster id it keeps.
-    `members` are (name, storage id) pairs and replace all earlier members."""
+    """The first registry command of a new cluster, and the first after a restore from a backup, whose cluster id it
+    keeps. `members` are (name, storage id) pairs and replace all earlier members.
+    """
 
     cluster_id: ClusterId
     members: tuple[tuple[str, str], ...]
     key_fingerprint: str
     now_us: int
     release: str = str(FIRST_ROLLING)
-    """The oldest of the members. A restored cluster keeps its own."""
+    """The oldest release among the members. A restored cluster keeps its own."""
 
 
 class ReplaceMember(Message, frozen=True):
-    """Registers a new disk for the named master."""
+    """A registry command that registers a new disk for the named master."""
 
     name: str
     storage_id: str
@@ -383,53 +401,54 @@ class ReplaceMember(Message, frozen=True):
 
 
 class ChangeMembers(Message, frozen=True):
-    """Adds or removes one master. `members` is the whole new list, as in FoundCluster."""
+    """A registry command that adds or removes one master. `members` is the whole new list, as in FoundCluster."""
 
     members: tuple[tuple[str, str], ...]
     now_us: int
 
 
 class AdmitAgent(Message, frozen=True):
-    """A new agent gets the next id; a repeated `registration` gets the id it already has."""
+    """A registry command that gives a new agent the next id. A repeated `registration` keeps its id."""
 
     info: AgentInfo
     registration: str
     now_us: int
     key_id: str = ""
-    """As in AgentRecord."""
+    """The agent's key, if that came from an invitation."""
     inherits_cordon: bool = False
     """Whether it gets the cordon of another agent with its host name."""
 
 
 class UpdateAgent(Message, frozen=True):
-    """An agent re-registered, possibly after being unreachable, or changed its info."""
+    """A registry command that records an agent's re-registration, also after being unreachable, or its new info."""
 
     agent_id: AgentId
     info: AgentInfo
     now_us: int
     key_id: str = ""
-    """As in AgentRecord."""
+    """The agent's key, if that came from an invitation."""
 
 
 class MarkUnreachable(Message, frozen=True):
-    """An agent did not answer for too long; it may come back."""
+    """A registry command that marks an agent as unreachable after a long silence. The agent may come back."""
 
     agent_id: AgentId
     now_us: int
     volumes: tuple[tuple[str, str], ...] | None = ()
-    """As in AgentRecord."""
+    """The role and id of each of the agent's persistent volumes, as in AgentRecord."""
 
 
 class MarkGone(Message, frozen=True):
-    """Banned for ever: this id may never register again."""
+    """A registry command that marks an agent as gone: its id may never register again."""
 
     agent_id: AgentId
     now_us: int
 
 
 class ForgetAgents(Message, frozen=True):
-    """Revokes the keys of the agents that were gone at one time, and deletes the records of those gone at an earlier
-    one."""
+    """A registry command that revokes the keys of the agents that were gone at one time, and deletes the records of
+    those gone at an earlier one.
+    """
 
     keys_until_us: int
     records_until_us: int
@@ -438,7 +457,7 @@ class ForgetAgents(Message, frozen=True):
 
 
 class AdmitFramework(Message, frozen=True):
-    """A new framework gets the next id, unless its principal used `operation_id` before."""
+    """A registry command that gives a new framework the next id, unless its principal used `operation_id` before."""
 
     info: FrameworkInfo
     operation_id: OperationId
@@ -451,21 +470,23 @@ class AdmitFramework(Message, frozen=True):
     max_bytes: int = 0
     """The limit on the total size of that principal's framework records."""
     numbers: int = 0
-    """As in SubmitJob."""
+    """How many consecutive job numbers to reserve, as in SubmitJob."""
 
 
 class UpdateFramework(Message, frozen=True):
-    """A framework resubscribed (`deadline_us` 0), changed its info, or disconnected (`deadline_us` set)."""
+    """A registry command that records that a framework resubscribed (`deadline_us` 0), changed its info, or
+    disconnected (`deadline_us` set).
+    """
 
     framework_id: FrameworkId
     info: FrameworkInfo
     deadline_us: int = 0
     max_bytes: int = 0
-    """As in AdmitFramework."""
+    """The limit on the total size of the principal's framework records."""
 
 
 class RemoveFramework(Message, frozen=True):
-    """A framework was torn down, or its failover deadline has passed."""
+    """A registry command that removes a framework that was torn down, or whose failover deadline has passed."""
 
     framework_id: FrameworkId
     now_us: int
@@ -475,14 +496,17 @@ class RemoveFramework(Message, frozen=True):
 
 
 class ArchiveFrameworks(Message, frozen=True):
-    """A majority's histories have these removed frameworks, so their records may shrink, and be evicted."""
+    """A registry command that lets removed frameworks' records shrink and be evicted, once a majority's histories have
+    them.
+    """
 
     framework_ids: tuple[FrameworkId, ...]
 
 
 class CreateJob(Message, frozen=True):
-    """Admits a framework with the first chunk of its job. An existing job with the same operation or unique name is
-    returned unchanged, unless its submission is incomplete and has another digest."""
+    """A registry command that admits a framework with the first chunk of its job. An existing job with the same
+    operation or unique name is returned unchanged, unless its submission is incomplete and has another digest.
+    """
 
     admit: AdmitFramework
     job: StoredJob
@@ -491,7 +515,9 @@ class CreateJob(Message, frozen=True):
 
 
 class AppendToJob(Message, frozen=True):
-    """Appends a chunk to a job's log if the log ends at `index`, and drops chunks as WriteJob says."""
+    """A registry command that appends a chunk to a job's log if the log ends at `index`, and drops chunks as WriteJob
+    says.
+    """
 
     framework_id: FrameworkId
     digest: str
@@ -499,76 +525,80 @@ class AppendToJob(Message, frozen=True):
     chunk: bytes
     first_index: int
     max_bytes: int
-    """As in AdmitFramework."""
+    """The limit on the total size of the principal's framework records."""
 
 
 class TransferJob(Message, frozen=True):
-    """Gives a job to `principal`; see TakeOverJob."""
+    """A registry command that gives a job to `principal`; see TakeOverJob."""
 
     framework_id: FrameworkId
     principal: Principal
     max_frameworks: int
     max_bytes: int
-    """Both as in AdmitFramework."""
+    """The limit on the size of the principal's framework records. Both limits are as in AdmitFramework."""
     takes_user_of_role: bool = False
     """Whether the Unix user must be one of the job's role. Masters of 0.6 take any of the principal's."""
 
 
 class SetJobWait(Message, frozen=True):
-    """Stores what a dormant job waits for, if its log still ends at `next_index`. The next chunk deletes that."""
+    """A registry command that stores what a dormant job waits for, if its log still ends at `next_index`. The next
+    chunk deletes that.
+    """
 
     framework_id: FrameworkId
     next_index: int
     wait: JobWait
     max_bytes: int
-    """As in AdmitFramework."""
+    """The limit on the total size of the principal's framework records."""
 
 
 class RaiseRelease(Message, frozen=True):
-    """Sets `ClusterRecord.release`. A replica of an older release stops at this command."""
+    """A registry command that raises the cluster's release. A replica of an older release stops at it."""
 
     release: str
 
 
 class EndRestoreHold(Message, frozen=True):
-    """Clears `ClusterRecord.is_restore_held`."""
+    """A registry command that releases the jobs held after a restore: it clears `ClusterRecord.is_restore_held`."""
 
 
 class SetWeight(Message, frozen=True):
-    """Sets a role's weight."""
+    """A registry command that sets a role's weight."""
 
     role: Role
     weight_milli: int
 
 
 class SetQuotas(Message, frozen=True):
-    """Replaces the quotas of these roles, all or none; see UpdateQuotas."""
+    """A registry command that replaces the quotas of these roles, all or none; see UpdateQuotas."""
 
     quotas: tuple[Quota, ...]
 
 
 class PutTimeLimit(Message, frozen=True):
-    """Replaces the time limit of a role or a partition; see UpdateTimeLimit."""
+    """A registry command that replaces the time limit of a role or a partition; see UpdateTimeLimit."""
 
     limit: TimeLimit
 
 
 class PutPool(Message, frozen=True):
-    """Defines or changes a pool, and ends its back-off."""
+    """A registry command that defines or changes a pool of hosts, and ends its back-off."""
 
     pool: Pool
 
 
 class DropPool(Message, frozen=True):
-    """See RemovePool."""
+    """A registry command that removes a pool of hosts; see RemovePool."""
 
     name: str
     forget: bool = False
 
 
 class SetPoolState(Message, frozen=True):
-    """Replaces a pool's state, if the pool is still at `revision`. `invitations` are the public keys of those for its
-    new hosts. A host loses its invitation when it has started or failed to, and its key when it is stopped."""
+    """A registry command that replaces a pool's state, if the pool is still at `revision`. `invitations` are the public
+    keys of those for its new hosts. A host loses its invitation when it has started or failed to, and its key when it
+    is stopped.
+    """
 
     name: str
     revision: int
@@ -578,20 +608,22 @@ class SetPoolState(Message, frozen=True):
 
 
 class CollectRecords(Message, frozen=True):
-    """Deletes the lost ephemeral agents, removed frameworks and expired invitations from before `before_us`."""
+    """A registry command that deletes the lost ephemeral agents, removed frameworks and expired invitations from before
+    `before_us`.
+    """
 
     before_us: int
 
 
 class SetCordon(Message, frozen=True):
-    """Cordons or drains an agent (see CordonAgent); None ends both."""
+    """A registry command that cordons or drains an agent (see CordonAgent); None ends both."""
 
     agent_id: AgentId
     cordon: Cordon | None
 
 
 class SetMaintenance(Message, frozen=True):
-    """Changes the maintenance schedule; see ChangeMaintenance."""
+    """A registry command that changes the maintenance schedule; see ChangeMaintenance."""
 
     action: str
     windows: tuple[MaintenanceWindow, ...] = ()
@@ -599,7 +631,7 @@ class SetMaintenance(Message, frozen=True):
 
 
 class SetPastUse(Message, frozen=True):
-    """Replaces the PastUseRecord, whose fields it has."""
+    """A registry command that stores the decayed usage of roles and users. Its fields are PastUseRecord's."""
 
     time_us: int
     averages: tuple[tuple[str, str, int], ...]
@@ -607,20 +639,20 @@ class SetPastUse(Message, frozen=True):
 
 
 class SetGivenPorts(Message, frozen=True):
-    """Replaces a GivenPortsRecord. One without addresses is deleted."""
+    """A registry command that replaces the ports held for a service, or without addresses deletes their record."""
 
     record: GivenPortsRecord
 
 
 class AppendEvents(Message, frozen=True):
-    """Appends the events that are newer than the topic's last one."""
+    """A registry command that appends to the journal the events that are newer than the topic's last one."""
 
     topic: str
     events: tuple[ClusterEvent, ...]
 
 
 class SetAccess(Message, frozen=True):
-    """Changes the access table; see ChangeAccess."""
+    """A registry command that changes the access table; see ChangeAccess."""
 
     rules: tuple[AccessRule, ...]
     removed: tuple[str, ...]
@@ -628,21 +660,21 @@ class SetAccess(Message, frozen=True):
 
 
 class SetTeams(Message, frozen=True):
-    """Replaces the access table and all quotas, weights and time limits, or changes nothing; see ApplyTeams."""
+    """A registry command that atomically replaces the access table and all quotas, weights and time limits."""
 
     teams: Teams
     based_on: str
 
 
 class AppendAudit(Message, frozen=True):
-    """Adds lines to a principal's audit log, or completes them with their answers."""
+    """A registry command that adds lines to a principal's audit log, or completes them with their answers."""
 
     principal: str
     lines: tuple[AuditLine, ...]
 
 
 class SetSecret(Message, frozen=True):
-    """Stores an encrypted secret, or deletes it if `sealed` is empty."""
+    """A registry command that stores an encrypted secret, or deletes it if `sealed` is empty."""
 
     path: str
     sealed: bytes
@@ -653,7 +685,7 @@ class SetSecret(Message, frozen=True):
 
 
 class AddInvitation(Message, frozen=True):
-    """Stores an invitation, unless it exists. The fields are those of InvitationRecord."""
+    """A registry command that stores an invitation, unless it exists. Its fields are InvitationRecord's."""
 
     public: str
     user: str
@@ -665,7 +697,7 @@ class AddInvitation(Message, frozen=True):
 
 
 class RedeemInvitation(Message, frozen=True):
-    """Registers a key and counts one use of the invitation, unless that has registered this key before."""
+    """A registry command that registers a key and counts one use of an invitation. A repeat counts nothing."""
 
     invitation_id: str
     public: str
@@ -674,7 +706,7 @@ class RedeemInvitation(Message, frozen=True):
 
 
 class AddJobKey(Message, frozen=True):
-    """Registers the key with which a framework's tasks act for its owner."""
+    """A registry command that registers the key with which a framework's tasks act for its owner."""
 
     framework_id: FrameworkId
     public: str
@@ -682,7 +714,9 @@ class AddJobKey(Message, frozen=True):
 
 
 class AddHttpSecrets(Message, frozen=True):
-    """Registers `new`. `from_files` is always empty, but the previous release requires the field."""
+    """A registry command that registers the HTTP secrets in `new`. `from_files` is always empty, but the previous
+    release requires the field.
+    """
 
     from_files: tuple[HttpSecretRecord, ...]
     new: HttpSecretRecord | None = None
@@ -691,22 +725,26 @@ class AddHttpSecrets(Message, frozen=True):
 
 
 class BanKey(Message, frozen=True):
-    """Revokes a key that a file admits as `user`, for ever, with the user's links and sessions."""
+    """A registry command that for ever revokes a key that a file admits as `user`, with the user's links and
+    sessions.
+    """
 
     public: str
     user: str
 
 
 class ExpireKeys(Message, frozen=True):
-    """Marks the keys with these ids as expired, and deletes the HTTP secrets with them."""
+    """A registry command that marks the keys with these ids as expired, and deletes the HTTP secrets with them."""
 
     key_ids: tuple[str, ...]
 
 
 class RemoveKeys(Message, frozen=True):
-    """Deletes the key or invitation with the id `name`; or else all of the user `name` with the invitations that she
-    made, or the key of the agent with that hostname. Refused if the name means several of them. HTTP secrets count
-    as keys. A user who loses one key also loses all links and sessions, since that key may have made them."""
+    """A registry command that deletes the key or invitation with the id `name`; or else all of the user `name` with the
+    invitations that she made, or the key of the agent with that hostname. Refused if the name means several of them.
+    HTTP secrets count as keys. A user who loses one key also loses all links and sessions, since that key may have made
+    them.
+    """
 
     name: str
     spares_hosts: bool = False
@@ -779,10 +817,11 @@ NEW_WORK = (
 
 
 class Propose(Message, frozen=True):
-    """Commit `command` if `term` is still the leader's. `operation_id` makes retries harmless. `request_id` identifies
-    the original request across masters, so it is applied once even if a copy reaches a later leader. The registry
-    authorizes the change for `principal`: the requester, or `local` for the master itself. `audit` is the line of the
-    request that asks for the change. One log entry holds both."""
+    """A master's request to its registry to commit `command`, if `term` is still the leader's. `operation_id` makes
+    retries harmless. `request_id` identifies the original request across masters, so it is applied once even if a copy
+    reaches a later leader. The registry authorizes the change for `principal`: the requester, or `local` for the master
+    itself. `audit` is the line of the request that asks for the change. One log entry holds both.
+    """
 
     operation_id: OperationId
     term: Term
@@ -793,7 +832,9 @@ class Propose(Message, frozen=True):
 
 
 class Committed(Message, frozen=True):
-    """The proposal is committed. `records` are the new values of the changed records; `removed` the deleted keys."""
+    """The registry's reply that a proposal is committed. `records` are the new values of the changed records; `removed`
+    the deleted keys.
+    """
 
     operation_id: OperationId
     index: int
@@ -804,8 +845,9 @@ class Committed(Message, frozen=True):
 
 
 class ProposalRefused(Message, frozen=True):
-    """The proposal changed nothing. Reasons: `not-leading`, `stale-term`, `unknown-agent`, `unknown-framework`, `gone`,
-    `removed`, `unauthorized`, `invalid`, `full`, `storage`."""
+    """The registry's reply that a proposal was refused, and changed nothing. Reasons: `not-leading`, `stale-term`,
+    `unknown-agent`, `unknown-framework`, `gone`, `removed`, `unauthorized`, `invalid`, `full`, `storage`.
+    """
 
     operation_id: OperationId
     reason: str
@@ -814,7 +856,7 @@ class ProposalRefused(Message, frozen=True):
 
 
 class Leading(Message, frozen=True):
-    """This master is now the leader of `term`. `records` is the complete committed state."""
+    """The registry's notification that its master now leads `term`. `records` is the complete committed state."""
 
     term: Term
     cluster_id: ClusterId
@@ -824,7 +866,7 @@ class Leading(Message, frozen=True):
 
 
 class Followers(Message, frozen=True):
-    """Tells a leading master which other masters answer it. Sent after `Leading`, and at each change."""
+    """A message that tells a leading master which other masters answer it. Sent after `Leading`, and at each change."""
 
     nodes: tuple[Node, ...]
     releases: dict[str, str] = {}
@@ -832,7 +874,7 @@ class Followers(Message, frozen=True):
 
 
 class Following(Message, frozen=True):
-    """This master is not the leader. `leader` is the leader's address, empty if unknown."""
+    """The registry's notification that its master does not lead. `leader` is the leader's address, or empty."""
 
     term: Term
     leader: Address = Address("")

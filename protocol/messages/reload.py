@@ -1,4 +1,4 @@
-"""Reloading a master's or an agent's configuration file."""
+"""Messages for reloading a master's or an agent's configuration file."""
 
 from __future__ import annotations
 
@@ -8,20 +8,23 @@ from mesos_actor.protocol.messages.bounds import Few, Id
 
 
 class ReloadSettings(Message, frozen=True):
-    """Operator to a process's port `settings`: read the configuration file again. Answer: OperationResult, whose `data`
-    is a JSON array of the settings that differ from the running ones."""
+    """An operator's request to a process's port `settings` to read the configuration file again. Answer:
+    OperationResult, whose `data` is a JSON array of the settings that differ from the running ones.
+    """
 
     operation_id: Id[OperationId]
 
 
 class ApplySettings(Message, frozen=True):
-    """The port `settings` to its master or agent: use these (field, value) pairs from now on."""
+    """A message from the port `settings` that gives its master or agent new settings, as (field, value) pairs."""
 
     values: Few[tuple[Id[str], int]]
 
 
 class KeysChanged(Message, frozen=True):
-    """The port `settings` to its master: the key directory has changed, which may end the links of all peers."""
+    """A notification from the port `settings` to its master that the key directory has changed, which may end the links
+    of all peers.
+    """
 
     only_authorized: bool = False
     """Only the files under `authorized/` have changed."""

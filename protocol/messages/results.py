@@ -12,7 +12,7 @@ from mesos_actor.protocol.messages.values import (
 
 
 class ResultPiece(Value, frozen=True):
-    """What an agent answers to one read or listing in an ended task's sandbox."""
+    """A piece of an ended task's saved results: the agent's answer to one read or listing in the task's sandbox."""
 
     framework_id: Id[FrameworkId]
     container_id: Id[ContainerId]
@@ -29,22 +29,26 @@ class ResultPiece(Value, frozen=True):
 
 
 class SaveResults(Message, frozen=True):
-    """Agent: store these pieces on a majority of the masters. Answer: ResultsSaved."""
+    """An agent's request to store pieces of tasks' results on a majority of the masters. Answer: ResultsSaved."""
 
     operation_id: Id[OperationId]
     pieces: Few[ResultPiece]
 
 
 class ResultsSaved(Message, frozen=True):
-    """The pieces are on disk, except for some of the `refused` sandboxes, each of which comes with the reason."""
+    """The reply that the pieces of results are on disk, except for some of the `refused` sandboxes, each of which comes
+    with the reason.
+    """
 
     operation_id: Id[OperationId]
     refused: Few[tuple[Id[ContainerId], Text]] = ()
 
 
 class SendWorkdir(Message, frozen=True):
-    """Client: store a part of a workdir on a majority of the masters. Answer: OperationResult, whose `data` is the
-    workdir's name with its team. Without `chunks` it only asks: the `reason` is `exists` if all is stored already."""
+    """A client's request to store a part of a workdir on a majority of the masters. Answer: OperationResult, whose
+    `data` is the workdir's name with its team. Without `chunks` it only asks: the `reason` is `exists` if all is stored
+    already.
+    """
 
     operation_id: Id[OperationId]
     role: Id[str]
@@ -56,7 +60,9 @@ class SendWorkdir(Message, frozen=True):
 
 
 class ReadWorkdir(Message, frozen=True):
-    """An agent's port `workdirs` asks its agent, and that the leader, for one piece. Answer: WorkdirPiece."""
+    """A request for one piece of a workdir's archive, from an agent's port `workdirs` through the agent to the leader.
+    Answer: WorkdirPiece.
+    """
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -65,7 +71,7 @@ class ReadWorkdir(Message, frozen=True):
 
 
 class WorkdirPiece(Message, frozen=True):
-    """A piece of a workdir's archive, or why the task cannot have it."""
+    """A reply with a piece of a workdir's archive, or why the task cannot have it."""
 
     operation_id: Id[OperationId]
     data: Data = b""
@@ -73,7 +79,9 @@ class WorkdirPiece(Message, frozen=True):
 
 
 class CollectWorkdirs(Message, frozen=True):
-    """The leader tells its port `results`, and that the other masters', which workdirs jobs need. Has no answer."""
+    """The leader's list of the workdirs that jobs still need, for garbage collection. It goes to the leader's port
+    `results`, and from there to the other masters'. Has no answer.
+    """
 
     needed: Many[Id[str]]
     is_complete: bool = True
@@ -81,7 +89,9 @@ class CollectWorkdirs(Message, frozen=True):
 
 
 class AskArchive(Message, frozen=True):
-    """The leader passes a request to its port `results`, and that to the other masters'. Answer: ArchiveAnswer."""
+    """A request to the masters' store of results and workdirs. The leader passes it to its port `results`, and that
+    port to the other masters'. Answer: ArchiveAnswer.
+    """
 
     client: Id[Address]
     principal: Id[Principal]
@@ -90,7 +100,7 @@ class AskArchive(Message, frozen=True):
 
 
 class ArchiveAnswer(Message, frozen=True):
-    """The answer for the client of an AskArchive."""
+    """The reply of the masters' store of results and workdirs, for the client of an AskArchive."""
 
     client: Id[Address]
     principal: Id[Principal]

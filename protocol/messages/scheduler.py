@@ -42,14 +42,17 @@ EXPIRED = "Framework has been removed: it was disconnected for longer than its f
 # -- framework to master --------------------------------------------------------------------------------------------
 
 IDENTITIES_LABEL = "mesos-actor/stable-identities"
-"""The service declares `Identities`. A new leader awaits them before it says where the instances are."""
+"""The label of a service that declares `Identities`, the stable addresses of its instances. A new leader awaits them
+before it says where the instances are.
+"""
 PERMIT_US = 15_000_000
-"""A task whose stop was permitted counts as stopped for so long, even if no kill follows."""
+"""The time for which a task whose stop was permitted counts as stopped, even if no kill follows."""
 
 
 class Subscribe(Message, frozen=True):
-    """Subscribes a new framework or, with an id, resubscribes an existing one. The newest connection wins, because
-    the master may not have noticed yet that the previous process is dead."""
+    """A framework's request to subscribe to the master or, with an id, to resubscribe. The newest connection wins,
+    because the master may not have noticed yet that the previous process is dead.
+    """
 
     info: FrameworkInfo
     framework_id: Id[FrameworkId] = FrameworkId("")
@@ -67,13 +70,15 @@ class Subscribe(Message, frozen=True):
     yields: bool = False
     """Refuse this subscription if the framework is connected, unless by the same `driver`. (Mesos: `force` false)"""
     addition: Id[str] = ""
-    """As in SubmitJob."""
+    """A key of the job that is new in the sender's release, as in SubmitJob."""
     release: Id[str] = ""
-    """As in SubmitJob."""
+    """With an `addition`, the sender's release."""
 
 
 class Accept(Message, frozen=True):
-    """Use these offers, all of one agent and role, for these operations in order; decline the rest with `filters`."""
+    """A framework's request to use offers, all of one agent and role, for operations in order, and to decline the rest
+    with `filters`.
+    """
 
     framework_id: Id[FrameworkId]
     offer_ids: Few[Id[OfferId]]
@@ -82,14 +87,18 @@ class Accept(Message, frozen=True):
 
 
 class AcceptGang(Message, frozen=True):
-    """Carry out all of these accepts, each for another agent, or none: then every task gets DROPPED or ERROR."""
+    """A framework's request to launch a gang atomically, with one accept for each agent. If one fails, every task gets
+    DROPPED or ERROR.
+    """
 
     framework_id: Id[FrameworkId]
     accepts: Few[Accept]
 
 
 class Decline(Message, frozen=True):
-    """Give these offers back. Ids that are no longer valid are ignored, since a Rescind may be on its way."""
+    """A framework's message that declines offers. Ids that are no longer valid are ignored, since a Rescind may be on
+    its way.
+    """
 
     framework_id: Id[FrameworkId]
     offer_ids: Many[Id[OfferId]]
@@ -103,7 +112,7 @@ class Decline(Message, frozen=True):
 
 
 class Revive(Message, frozen=True):
-    """Clear the framework's filters and resume offers for these roles; empty: all its roles."""
+    """A framework's request to clear its filters and resume offers for these roles; empty: all its roles."""
 
     framework_id: Id[FrameworkId]
     roles: Few[Id[Role]] = ()
@@ -112,7 +121,7 @@ class Revive(Message, frozen=True):
 
 
 class Suppress(Message, frozen=True):
-    """Stop offers for these roles until a Revive; empty: all the framework's roles."""
+    """A framework's request to stop offers for these roles until a Revive; empty: all the framework's roles."""
 
     framework_id: Id[FrameworkId]
     roles: Few[Id[Role]] = ()
@@ -120,7 +129,9 @@ class Suppress(Message, frozen=True):
 
 
 class Identity(Value, frozen=True):
-    """The address of an instance with a volume, whether the instance runs or not. (Kubernetes: StatefulSet)"""
+    """The stable address of a service's instance with a volume, whether the instance runs or not. (Kubernetes:
+    StatefulSet)
+    """
 
     index: int
     agent_id: Id[AgentId]
@@ -139,7 +150,7 @@ class Identity(Value, frozen=True):
 
 
 class Identities(Value, frozen=True):
-    """The identities of all instances of one service."""
+    """The stable addresses of all instances of one service."""
 
     members: Few[Identity] = ()
     scaled_away: Few[Identity] = ()
@@ -149,7 +160,9 @@ class Identities(Value, frozen=True):
 
 
 class RequestDemand(Message, frozen=True):
-    """Replaces the framework's declared demand, so that the master can limit its waiting time. Empty: no demand."""
+    """A framework's message that replaces its declared demand, so that the master can limit its waiting time. Empty: no
+    demand.
+    """
 
     framework_id: Id[FrameworkId]
     demands: Few[Demand] = ()
@@ -171,7 +184,7 @@ class VoluntaryStop(Value, frozen=True):
 
 
 class RequestStops(Message, frozen=True):
-    """Asks which of these tasks the scheduler may kill now. (Kubernetes: the Eviction API)
+    """A scheduler's request for permission to kill some of its tasks now. (Kubernetes: the Eviction API)
 
     The `data` of the OperationResult lists the ids of those tasks as JSON, and its `text` says why another must wait.
     """
@@ -182,7 +195,7 @@ class RequestStops(Message, frozen=True):
 
 
 class EditTemplates(Message, frozen=True):
-    """Service: give templates of a running task other texts. Answer: OperationResult, at once.
+    """A service's request to replace the template texts of a running task. Answer: OperationResult, at once.
 
     It is `ok` once the files are written. Repeat the request unless the reason is `failed`.
     """
@@ -197,14 +210,14 @@ class EditTemplates(Message, frozen=True):
 
 
 class EditTaskTemplates(Message, frozen=True):
-    """From the leader to the task's agent. Answer: TemplatesEdited."""
+    """The leader's request to a task's agent to replace the task's template texts. Answer: TemplatesEdited."""
 
     term: Term
     request: EditTemplates
 
 
 class TemplatesEdited(Message, frozen=True):
-    """How far the agent has come with an EditTemplates."""
+    """An agent's reply with the state of a request to replace a task's templates (EditTemplates)."""
 
     operation_id: Id[OperationId]
     framework_id: Id[FrameworkId]
@@ -223,11 +236,15 @@ def shortage_text(task_id: str, left: int, minimum: int) -> str:
 
 
 WARN_FIRST = -2
-"""As a `grace_ms`: the task's own grace period, after its warning. For the other ranks of a gang that is evicted."""
+"""The special `grace_ms` that means: warn the task first, and then use its own grace period. For the other ranks of a
+gang that is evicted.
+"""
 
 
 class Kill(Message, frozen=True):
-    """Kill this task. A repeat can only shorten the grace period. `grace_ms` < 0: use the task's own."""
+    """A framework's request to kill a task. A repeat can only shorten the grace period. `grace_ms` < 0: use the task's
+    own.
+    """
 
     framework_id: Id[FrameworkId]
     task_id: Id[TaskId]
@@ -237,15 +254,16 @@ class Kill(Message, frozen=True):
 
 
 class SetTimeLimits(Message, frozen=True):
-    """Change `Task.max_completion_ms` of these tasks. The master passes it on to their agents. There is no answer, so
-    the framework repeats it."""
+    """A framework's request to change the time limits (`Task.max_completion_ms`) of tasks. The master passes it on to
+    their agents. There is no answer, so the framework repeats it.
+    """
 
     framework_id: Id[FrameworkId]
     limits_ms: Many[tuple[Id[TaskId], int]]
 
 
 class Acknowledge(Message, frozen=True):
-    """The framework has safely recorded this reliable update; the next one may be sent."""
+    """A framework's acknowledgement that it has safely recorded a status update, so that the next may be sent."""
 
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
@@ -254,7 +272,7 @@ class Acknowledge(Message, frozen=True):
 
 
 class AcknowledgeArray(Message, frozen=True):
-    """Acknowledges these instances of an ArrayFinished; also sent from master to agent."""
+    """A framework's acknowledgement of the finished instances in an ArrayFinished; also sent from master to agent."""
 
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
@@ -263,21 +281,26 @@ class AcknowledgeArray(Message, frozen=True):
 
 
 class Reconcile(Message, frozen=True):
-    """Requests the state of tasks, given as (task, agent or empty). An empty list: all the framework's live tasks."""
+    """A framework's query for the state of tasks, given as (task, agent or empty). An empty list: all the framework's
+    live tasks.
+    """
 
     framework_id: Id[FrameworkId]
     tasks: Many[tuple[Id[TaskId], Id[AgentId]]] = ()
 
 
 class Heartbeat(Message, frozen=True):
-    """A framework checks its subscription after a long silence. The leader that serves it echoes the message; any other
-    master refuses it. (In Mesos, the master sends HEARTBEAT events to frameworks every 15 s.)"""
+    """A message by which a framework checks its subscription after a long silence. The leader that serves it echoes the
+    message; any other master refuses it. (In Mesos, the master sends HEARTBEAT events to frameworks every 15 s.)
+    """
 
     framework_id: Id[FrameworkId]
 
 
 class ToExecutor(Message, frozen=True):
-    """Opaque bytes for a custom executor, at most once. Also travels from master to agent and agent to executor."""
+    """A framework's message with opaque bytes for a custom executor, delivered at most once. Also travels from master
+    to agent and agent to executor.
+    """
 
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
@@ -286,8 +309,9 @@ class ToExecutor(Message, frozen=True):
 
 
 class StopExecutor(Message, frozen=True):
-    """Shut down an executor with its tasks, at most once. A command task's executor has the task's id, and a group's
-    is `Task.group_executor`. (Mesos: SHUTDOWN)"""
+    """A framework's request to shut down an executor with its tasks, delivered at most once. A command task's executor
+    has the task's id, and a group's is `Task.group_executor`. (Mesos: SHUTDOWN)
+    """
 
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
@@ -295,7 +319,7 @@ class StopExecutor(Message, frozen=True):
 
 
 class Teardown(Message, frozen=True):
-    """Kill a framework's tasks and remove it. Sent by the framework itself or an operator."""
+    """A request to kill a framework's tasks and remove it. Sent by the framework itself or an operator."""
 
     framework_id: Id[FrameworkId]
     operation_id: Id[OperationId] = OperationId("")
@@ -304,7 +328,7 @@ class Teardown(Message, frozen=True):
 
 
 class Unsubscribe(Message, frozen=True):
-    """The framework is disconnecting: start its failover timeout now, without waiting for the link to close."""
+    """A framework's notice that it is disconnecting, so that its failover timeout starts before the link closes."""
 
     framework_id: Id[FrameworkId]
 
@@ -325,7 +349,7 @@ class InstructionDone(Message, frozen=True):
 
 
 class Subscribed(Message, frozen=True):
-    """The framework is subscribed; offers follow."""
+    """The master's reply that a framework is subscribed; offers follow."""
 
     framework_id: Id[FrameworkId]
     cluster_id: Id[ClusterId]
@@ -340,15 +364,16 @@ class Subscribed(Message, frozen=True):
 
 
 class Offers(Message, frozen=True):
-    """New offers, each for one agent and one of the framework's roles."""
+    """The master's message to a framework with new resource offers, each for one agent and one of its roles."""
 
     offers: Many[Offer]
 
 
 class Rescind(Message, frozen=True):
-    """These offers are void: `reason` is one of `agent-lost`, `agent-not-ready` (a condition of the agent blocks
-    launches), `timed-out`, `disconnected`, `quota`, `failover`, `maintenance`, `operation` (the agent's reservations
-    or volumes have changed)."""
+    """The master's message that withdraws offers from a framework. `reason` is one of `agent-lost`, `agent-not-ready`
+    (a condition of the agent blocks launches), `timed-out`, `disconnected`, `quota`, `failover`, `maintenance`,
+    `operation` (the agent's reservations or volumes have changed).
+    """
 
     offer_ids: Many[Id[OfferId]]
     reason: Text = ""
@@ -371,8 +396,9 @@ class Update(Message, frozen=True):
 
 
 class ArrayFinished(Message, frozen=True):
-    """Stands for one reliable FINISHED update for each of these instances; also sent from agent to master. It is sent
-    once: what is not acknowledged is repeated as Updates."""
+    """A batched status update, which stands for one reliable FINISHED update for each of these instances; also sent
+    from agent to master. It is sent once: what is not acknowledged is repeated as Updates.
+    """
 
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
@@ -381,12 +407,14 @@ class ArrayFinished(Message, frozen=True):
     ends: Few[InstanceEnd]
     """One for each index, in ascending order."""
     agent_address: Id[Address] = Address("")
-    """This field and the next are those of Update."""
+    """The current address of the tasks' agent. This field and the next are as in Update."""
     task_number: int = 0
 
 
 class FromExecutor(Message, frozen=True):
-    """Opaque bytes from a custom executor, at most once. Travels executor to agent to master to framework."""
+    """A message with opaque bytes from a custom executor, delivered at most once. Travels executor to agent to master
+    to framework.
+    """
 
     framework_id: Id[FrameworkId]
     agent_id: Id[AgentId]
@@ -395,7 +423,9 @@ class FromExecutor(Message, frozen=True):
 
 
 class TasksFetching(Message, frozen=True):
-    """These tasks wait for their image, a download or their workdir. Repeated for as long as they do."""
+    """A notification to a framework that tasks wait for their image, a download or their workdir. Repeated for as long
+    as they do.
+    """
 
     task_ids: Few[Id[TaskId]]
     text: Text
@@ -404,13 +434,17 @@ class TasksFetching(Message, frozen=True):
 
 
 class AgentLost(Message, frozen=True):
-    """An agent is unreachable or gone. Updates for its tasks arrive before or after this message."""
+    """A notification to a framework that an agent is unreachable or gone. Updates for its tasks arrive before or after
+    this message.
+    """
 
     agent_id: Id[AgentId]
 
 
 class ExecutorLost(Message, frozen=True):
-    """One of the framework's custom executors has terminated, or the last task of a `Task.group_executor`."""
+    """A notification to a framework that one of its custom executors has terminated, or the last task of a
+    `Task.group_executor`.
+    """
 
     agent_id: Id[AgentId]
     executor_id: Id[ExecutorId]
@@ -432,4 +466,6 @@ class Instruction(Message, frozen=True):
 
 
 class Posted(Message, frozen=True):
-    """Values are waiting in the `post` queue of a framework or executor. Never leaves its process."""
+    """A wake-up message that says that values wait in the `post` queue of a framework or executor. Never leaves its
+    process.
+    """

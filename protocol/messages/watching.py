@@ -41,13 +41,13 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 
 HIDDEN = FrameworkId("hidden")
-"""On a client's page: the framework of all work that the client may not see."""
+"""The placeholder framework id, in a client's view, for all work that the client may not see."""
 
 # -- rows: the complete current state of one object each --------------------------------------------------------------
 
 
 class MasterRow(Value, frozen=True):
-    """The leading master."""
+    """The row of the state feed that describes the leading master."""
 
     cluster_id: Id[ClusterId]
     master_id: Id[MasterId]
@@ -58,22 +58,24 @@ class MasterRow(Value, frozen=True):
     """Current problems of the masters."""
     maintenance: Maintenance = Maintenance()
     access: AccessTable = AccessTable()
-    """A client's key gets only its own rights."""
+    """The access table. A client's key gets only its own rights."""
     http_secrets: Many[HttpSecret] = ()
-    """A client's key gets none."""
+    """The digests of the HTTP secrets. A client's key gets none."""
 
 
 class RoleRow(Value, frozen=True):
-    """A role to which an operator has given a weight or a quota."""
+    """A row of the state feed for a role to which an operator has given a weight or a quota."""
 
     role: Id[Role]
     weight_milli: int
-    """0: it has not been given one."""
+    """The role's weight in thousandths; 0: it has not been given one."""
     quota: Quota | None = None
 
 
 class AgentRow(Value, frozen=True):
-    """An agent. Its used and offered resources are in the task, executor and offer rows."""
+    """A row of the state feed that describes an agent. Its used and offered resources are in the task, executor and
+    offer rows.
+    """
 
     agent_id: Id[AgentId]
     info: AgentInfo
@@ -89,7 +91,7 @@ class AgentRow(Value, frozen=True):
     since_us: int = 0
     """When it became unreachable or gone."""
     conditions: Few[Condition] = ()
-    """Their times are on the leader's clock."""
+    """The agent's current problems. Their times are on the leader's clock."""
     cordon: Cordon | None = None
     drained: bool = False
     answers: Many[tuple[Id[FrameworkId], Id[str], int]] = ()
@@ -105,7 +107,7 @@ class AgentRow(Value, frozen=True):
 
 
 class FrameworkRow(Value, frozen=True):
-    """A current or recently removed framework."""
+    """A row of the state feed for a current or recently removed framework."""
 
     framework_id: Id[FrameworkId]
     info: FrameworkInfo
@@ -130,7 +132,7 @@ class FrameworkRow(Value, frozen=True):
 
 
 class ExecutorRow(Value, frozen=True):
-    """A custom executor that runs, or is about to. (Command tasks have none.)"""
+    """A row of the state feed for a custom executor that runs, or is about to. (Command tasks have none.)"""
 
     agent_id: Id[AgentId]
     framework_id: Id[FrameworkId]
@@ -143,7 +145,7 @@ class ExecutorRow(Value, frozen=True):
 
 
 class TaskRow(Value, frozen=True):
-    """A task."""
+    """A row of the state feed that describes a task."""
 
     number: int
     """Identifies the task in this feed, because a framework may reuse the id of an ended task."""
@@ -179,7 +181,7 @@ class TaskRow(Value, frozen=True):
 
 
 class OfferRow(Value, frozen=True):
-    """An offer that its framework has not answered yet."""
+    """A row of the state feed for an offer that its framework has not answered yet."""
 
     offer_id: Id[OfferId]
     framework_id: Id[FrameworkId]
@@ -189,7 +191,7 @@ class OfferRow(Value, frozen=True):
 
 
 class UsageRow(Value, frozen=True):
-    """The total usage of an agent, for a watcher that may not see all its tasks."""
+    """A row of the state feed with the total usage of an agent, for a watcher that may not see all its tasks."""
 
     agent_id: Id[AgentId]
     used: Resources = Resources()
@@ -201,22 +203,26 @@ class UsageRow(Value, frozen=True):
 
 
 class Watch(Message, frozen=True):
-    """Requests the changes since `position`. Answer: Changes, as soon as there are any. A watcher has one pending
-    request at a time: a newer one replaces it, and a repeated one is answered at once."""
+    """A watcher's long-poll request for the changes of the cluster's state since `position`. Answer: Changes, as soon
+    as there are any. A watcher has one pending request at a time: a newer one replaces it, and a repeated one is
+    answered at once.
+    """
 
     operation_id: Id[OperationId]
     term: Term = Term(0)
-    """From the last Changes. 0: request the full state."""
+    """The leader's term, from the last Changes. 0: request the full state."""
     position: int = 0
-    """From the last Changes."""
+    """The position in the feed, from the last Changes."""
     copied: int = 0
-    """From the last Changes."""
+    """The progress of the initial copy, from the last Changes."""
     as_client: bool = False
     """Request only what the sender's key may see. Without it, the cluster's key is needed."""
 
 
 class Changes(Message, frozen=True):
-    """The changes since the requested position. Apply the rows first, then the removals, in field order."""
+    """The leader's reply to a watcher, with the changes of the cluster's state since the requested position. Apply the
+    rows first, then the removals, in field order.
+    """
 
     operation_id: Id[OperationId]
     term: Term
@@ -246,13 +252,13 @@ class Changes(Message, frozen=True):
 
 
 class MeasureTerm(Message, frozen=True):
-    """Requests the metrics that only the leader knows. Answer: TermMeasured."""
+    """A request for the metrics that only the leader knows. Answer: TermMeasured."""
 
     operation_id: Id[OperationId]
 
 
 class TermMeasured(Message, frozen=True):
-    """The leader's counters and timings since its election."""
+    """A reply with the leader's counters and timings since its election."""
 
     operation_id: Id[OperationId]
     metrics: Many[tuple[Text, float]] = ()

@@ -18,8 +18,9 @@ from mesos_actor.protocol.resources.text import Parsed
 MAX_ATTRIBUTES = 1_000
 """The most attributes accepted from one agent."""
 GPU_MODEL = "gpu"
+"""The attribute with the model of a host's GPUs."""
 GPU_MEM = "gpu_mem"
-"""The attributes with the model of a host's GPUs, and with the MiB of its smallest GPU."""
+"""The attribute with the memory of a host's smallest GPU, in MiB."""
 
 
 class Attribute(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -30,7 +31,7 @@ class Attribute(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     text: str = ""
     """The value, if it is a text."""
     scalar: int | None = None
-    """Thousandths."""
+    """The value in thousandths, if it is a number."""
     ranges: tuple[tuple[int, int], ...] = ()
     """The value, if it consists of closed ranges."""
 

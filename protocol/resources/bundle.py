@@ -60,10 +60,13 @@ __all__ = [
 ]
 
 MIB = 1 << 20
+"""The bytes in a mebibyte."""
 MAX_ENTRIES = 1_000
 """The maximum number of entries in an untrusted bundle."""
 FEW_ENTRIES = 4
-"""Up to this many entries, only per-entry limits apply. A larger bundle may hold at most MAX_ITEMS in total."""
+"""The most entries of a bundle to which only per-entry limits apply. A larger bundle may hold at most MAX_ITEMS in
+total.
+"""
 _SHOWN_CHARS = 300
 _DETAILS_OF = attrgetter("details")
 
@@ -511,8 +514,9 @@ def _json_entry(value: Any, default_role: str) -> Resource:
 
 
 class Remainder:
-    """What is left of `resources` after each successful `try_subtract` of the valid bundle `usual`. A launch of many
-    tasks of one size is subtracted by counting them."""
+    """A counter of the `resources` that are left after each successful `try_subtract` of the valid bundle `usual`. A
+    launch of many tasks of one size is subtracted by counting them.
+    """
 
     __slots__ = ("_fitting_count", "_resources", "_taken", "_usual")
 

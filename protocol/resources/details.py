@@ -16,13 +16,14 @@ from mesos_actor.protocol.ids import role_error
 from mesos_actor.protocol.resources.text import role_text_error, shown
 
 MAX_RESERVATIONS = 16
-"""Dynamic reservations stacked on one entry."""
+"""The most dynamic reservations stacked on one entry."""
 MAX_LABELS = 32
+"""The most labels of one reservation."""
 MAX_LABELS_CHARS = 1_000
-"""Labels of one reservation, and their keys and values together with its principal."""
+"""The most characters in a reservation's labels and principal together."""
 
 MAX_WORD_CHARS = 1_000
-"""A role, a principal, a path, or the key or value of a label."""
+"""The most characters in a role, a principal, a path, or the key or value of a label."""
 
 Word = Annotated[str, Meta(max_length=MAX_WORD_CHARS)]
 _VOLUME_ID = re.compile(r"(?!\.)[A-Za-z0-9_.#:@=+-]{1,200}").fullmatch
@@ -62,10 +63,13 @@ class PersistentVolume(msgspec.Struct, frozen=True, order=True, omit_defaults=Tr
 
 
 NO_VOLUME = PersistentVolume()
+"""The placeholder in the details of an entry that is no persistent volume."""
 
 
 class Details(msgspec.Struct, frozen=True, order=True, omit_defaults=True, gc=False):
-    """What distinguishes an entry from others of its name and role. An entry has None in place of `NO_DETAILS`."""
+    """The reservations, disk and volume that distinguish a resource entry from others of its name and role. An entry
+    has None in place of `NO_DETAILS`.
+    """
 
     volume: PersistentVolume = NO_VOLUME
     root: Word = ""
@@ -80,7 +84,7 @@ class Details(msgspec.Struct, frozen=True, order=True, omit_defaults=True, gc=Fa
     """The role of the static reservation that the first of `reservations` refines; `*`: none."""
 
     def __str__(self) -> str:
-        """As in the text form, between brackets."""
+        """The details as the text form writes them, between brackets."""
         parts = []
         if self.root:
             source = "mount" if self.is_mount else "path"
@@ -135,6 +139,7 @@ class Details(msgspec.Struct, frozen=True, order=True, omit_defaults=True, gc=Fa
 
 
 NO_DETAILS = Details()
+"""The details of a plain entry: no dynamic reservation, additional disk or volume."""
 
 
 def volume_id_error(volume_id: str) -> str | None:
@@ -160,5 +165,6 @@ def _is_normal(path: str, absolute: bool) -> bool:
 
 
 REVOCABLE = "/revocable"
-"""In place of an entry's role: the cpus or mem are lent from other tasks, and can be taken back. No role has this name.
-(Mesos: Resource.revocable)"""
+"""The pseudo-role of cpus or mem that are lent from other tasks, and can be taken back. No role has this name. (Mesos:
+Resource.revocable)
+"""

@@ -14,10 +14,12 @@ from mesos_actor.protocol.resources.details import NO_DETAILS, REVOCABLE, Detail
 from mesos_actor.protocol.resources.details_json import Format, write_details
 
 MILLI = 1_000
+"""The thousandths in one unit of a scalar resource."""
 MAX_SCALAR_MILLI = 10**15
 """The largest scalar accepted as input, in thousandths: an exabyte of disk. A JSON number holds it exactly, and the sum
 over ten thousand agents still fits in a message."""
 MAX_ROLE_CHARS = 1_000
+"""The most characters in the role of a resource entry."""
 MAX_ITEMS = 10_000
 """The maximum number of items in an untrusted set."""
 
@@ -27,16 +29,18 @@ _Identity = tuple[str, str, Details | None]
 
 
 class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """An amount of one thing for one role. Exactly one of `scalar`, `ranges` and `items` says how much."""
+    """An amount of one resource, such as cpus or ports, for one role. Exactly one of `scalar`, `ranges` and `items`
+    says how much.
+    """
 
     name: str
     """What it is, such as `cpus`, `mem` or `ports`."""
     scalar: int = 0
-    """Thousandths."""
+    """The amount of a scalar resource, in thousandths."""
     ranges: tuple[tuple[int, int], ...] = ()
-    """Closed, sorted, disjoint and not adjacent."""
+    """The numbers of a resource such as `ports`, as ranges: closed, sorted, disjoint and not adjacent."""
     items: tuple[str, ...] = ()
-    """Sorted, without repeats."""
+    """The names in a set resource: sorted, without repeats."""
     role: str = "*"
     """The role for which it is reserved; `*`: none."""
     details: Details | None = None
@@ -63,7 +67,7 @@ class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return self.details is None or not (self.details.root or self.details.volume.volume_id)
 
     def __str__(self) -> str:
-        """As in the text form: `cpus:4`, `ports(ads):[1-5]`."""
+        """The entry's text form: `cpus:4`, `ports(ads):[1-5]`."""
         name = self.name if self.role == "*" else f"{self.name}({self.role})"
         if self.details is not None:
             name = f"{name}[{self.details}]"
@@ -252,7 +256,7 @@ def json_of(entry: Resource, form: Format = "old") -> dict[str, Any]:
 
 
 def text_with_unit(entry: Resource, rounded: bool) -> str:
-    """As in the text form, but a size has its unit: `mem:4GiB`."""
+    """The entry's text form, in which a size has its unit: `mem:4GiB`."""
     if entry.ranges or entry.items:
         return str(entry)
     head = str(entry).rpartition(":")[0]

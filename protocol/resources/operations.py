@@ -23,13 +23,15 @@ from mesos_actor.protocol.resources.text import milli_of, scalar_text
 Kind = Literal["RESERVE", "UNRESERVE", "CREATE", "DESTROY", "GROW_VOLUME", "SHRINK_VOLUME"]
 
 MAX_OPERATION_ENTRIES = 64
-"""Entries in the resources of one operation."""
+"""The most entries in the resources of one operation."""
 MAX_ROLE_ENTRIES = 200
+"""The most different reservations and volumes of one top-level role on one agent."""
 MAX_ROLE_BYTES = 64 << 10
-"""Different reservations and volumes of one top-level role on one agent, and their encoded size. So a role leaves space
-for the others, and its offers stay small."""
+"""The largest encoded size of one top-level role's reservations and volumes on one agent. So a role leaves space for
+the others, and its offers stay small.
+"""
 MAX_TOTAL_BYTES = 1 << 20
-"""The encoded size of an agent's total, which the agent stores with every operation."""
+"""The largest encoded size of an agent's total resources, which the agent stores with every operation."""
 
 
 class ResourceOperation(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):

@@ -12,7 +12,7 @@ Range = tuple[int, int]
 Ranges = tuple[Range, ...]
 
 MAX_RANGE_END = (1 << 64) - 1
-"""Mesos keeps range bounds in a uint64."""
+"""The highest number in a range. Mesos keeps range bounds in a uint64."""
 MAX_RANGES = 10_000
 """The maximum number of ranges in an untrusted resource or attribute."""
 

@@ -23,7 +23,7 @@ Amount = int | str | Decimal | float
 """A number as people write it. A float counts as the shortest decimal that prints it: 0.1 is one tenth."""
 
 MAX_TEXT_CHARS = 1_000_000
-"""Longer texts of resources or attributes are refused."""
+"""The most characters in a text of resources or attributes."""
 _SHOWN_CHARS = 80
 
 _NUMBER = re.compile(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)")
@@ -32,14 +32,16 @@ _RANGE = re.compile(r"\s*([0-9]{1,20})\s*(?:-\s*([0-9]{1,20})\s*)?")
 _DISK = re.compile(r"(disk(?:\([^()]*\))?)\[(path|mount)=(.*)\]")
 _MAX_NUMBER_CHARS = 40
 MAX_ATTRIBUTE_MILLI = 10**15
-"""An attribute's number lies between plus and minus this many thousandths: a JSON number still holds it exactly."""
+"""The largest absolute value of a numeric attribute, in thousandths: a JSON number still holds it exactly."""
 _PLAIN_INT = 10**18
 SIZED_NAMES = frozenset({"mem", "disk"})
 """Scalars that take a unit of size."""
 
 
 class Parsed(NamedTuple):
-    """One written resource or attribute. `text` is for attributes only; `scalar` is None when it is not one."""
+    """One resource or attribute, as parsed from text or JSON. `text` is for attributes only; `scalar` is None when it
+    is not one.
+    """
 
     name: str
     role: str | None
@@ -148,7 +150,7 @@ def items_text(items: Sequence[str]) -> str:
 
 
 def parse_ranges(field: str, text: str) -> Ranges:
-    """`[1-5,8,10-20]`; overlapping and adjacent ranges are joined, as Mesos does."""
+    """Parse ranges such as `[1-5,8,10-20]`; overlapping and adjacent ranges are joined, as Mesos does."""
     if not text.endswith("]"):
         raise invalid(field, text, "does not end with ]", "write ranges like [31000-32000,33000-34000]")
     found: list[tuple[int, int]] = []
@@ -172,7 +174,7 @@ def checked_ranges(field: str, found: Sequence[tuple[int, int]]) -> Ranges:
 
 
 def parse_items(field: str, text: str) -> tuple[str, ...]:
-    """`{a,b,c}`, sorted."""
+    """Parse a set such as `{a,b,c}` into its sorted items."""
     if not text.endswith("}"):
         raise invalid(field, text, "does not end with }", "write a set like {a,b,c}")
     return checked_items(field, [item.strip() for item in text[1:-1].split(",")])
@@ -195,6 +197,7 @@ _NAME_BREAKERS = frozenset(";:()[]{},=")
 _ITEM_BREAKERS = frozenset(";,{}")
 _ROLE_BREAKERS = frozenset(";:()")
 MAX_NAME_BYTES = 255
+"""The largest size of the name of a resource or attribute, or of an item in a set."""
 
 
 def name_error(name: str) -> str | None:

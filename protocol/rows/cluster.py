@@ -1,4 +1,4 @@
-"""The rows of the cluster as a whole, and of how it is shared."""
+"""The JSON row types for the cluster as a whole: its status, offers, roles, quotas and time limits."""
 
 from typing import TypedDict
 
@@ -7,7 +7,7 @@ from mesos_actor.protocol.rows import Amounts, JsonObject
 
 
 class StatusRow(TypedDict):
-    """The row of the query `status`."""
+    """A summary of the whole cluster: the row of the query `status`."""
 
     cluster_id: str
     """The cluster's id."""
@@ -50,7 +50,7 @@ class StatusRow(TypedDict):
 
 
 class OfferRow(TypedDict):
-    """A row of the query `offers`."""
+    """An unanswered resource offer: a row of the query `offers`."""
 
     offer_id: str
     """The offer's id."""
@@ -69,7 +69,7 @@ class OfferRow(TypedDict):
 
 
 class RoleRow(TypedDict):
-    """A row of the query `roles`."""
+    """A role with its weight and its share of the cluster: a row of the query `roles`."""
 
     role: str
     """The role's name."""
@@ -82,7 +82,7 @@ class RoleRow(TypedDict):
 
 
 class QuotaRow(TypedDict):
-    """A row of the query `quotas`."""
+    """A role's quota and its consumption: a row of the query `quotas`."""
 
     role: str
     """The role's name."""
@@ -99,7 +99,7 @@ class QuotaRow(TypedDict):
 
 
 class TimeLimitRow(TypedDict):
-    """A row of the query `time-limits`."""
+    """The time limits of a role or a partition: a row of the query `time-limits`."""
 
     scope: str
     """`role` or `partition`."""

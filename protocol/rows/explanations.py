@@ -1,4 +1,6 @@
-"""What `why` and `show` say about a job, a task or a host. The rows of `why` differ by their `kind`."""
+"""The JSON row types in which `why` and `show` explain a job, a task or a host. The rows of `why` differ by their
+`kind`.
+"""
 
 from typing import Literal, NotRequired, TypedDict
 
@@ -9,7 +11,7 @@ from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 class JobFindings(TypedDict, total=False):
-    """What `why` finds out about a job that has not ended."""
+    """The findings of `why` about a job that has not ended."""
 
     events: list[JsonObject]
     """Its recent events."""
@@ -24,7 +26,7 @@ class JobFindings(TypedDict, total=False):
 
 
 class ExplainedJob(JobRow, JobFindings):
-    """The job that `why` was asked about."""
+    """The row of `why` that describes the job that was asked about."""
 
     kind: Literal["framework"]
     """The kind of row."""
@@ -33,7 +35,7 @@ class ExplainedJob(JobRow, JobFindings):
 
 
 class Shortage(TypedDict, total=False):
-    """What a host lacks for a job."""
+    """The resources that a host lacks for a job, and who holds them."""
 
     missing: dict[str, float]
     """What is missing for the waiting task that lacks least."""
@@ -44,7 +46,7 @@ class Shortage(TypedDict, total=False):
 
 
 class HostRefusal(Shortage):
-    """Why a host is not offered to the job."""
+    """A row of `why` that says why a host is not offered to the job."""
 
     kind: Literal["agent"]
     """The kind of row."""
@@ -61,7 +63,7 @@ class HostRefusal(Shortage):
 
 
 class RefusedLaunch(TypedDict):
-    """A launch that was refused. One that a former leader refused also has the keys of its event."""
+    """A row of `why` for a launch that was refused. One that a former leader refused also has the keys of its event."""
 
     kind: Literal["refused-launch"]
     """The kind of row."""
@@ -78,7 +80,7 @@ class RefusedLaunch(TypedDict):
 
 
 class TaskUpdate(TypedDict):
-    """A step in a task's life."""
+    """One status update in a task's history."""
 
     time_us: int
     """When it occurred."""
@@ -91,7 +93,7 @@ class TaskUpdate(TypedDict):
 
 
 class ExplainedTask(TaskRow):
-    """The task that `why` was asked about."""
+    """The row of `why` that describes the task that was asked about."""
 
     kind: Literal["task"]
     """The kind of row."""
@@ -100,7 +102,7 @@ class ExplainedTask(TaskRow):
 
 
 class ForgottenTask(TypedDict):
-    """A task of which only events are left."""
+    """The row of `why` for a task of which only events are left."""
 
     kind: Literal["forgotten-task"]
     """The kind of row."""
@@ -111,7 +113,7 @@ class ForgottenTask(TypedDict):
 
 
 class ExplainedHost(HostRow):
-    """The host that `why` was asked about."""
+    """The row of `why` that describes the host that was asked about."""
 
     kind: Literal["host"]
     """The kind of row."""
@@ -120,7 +122,7 @@ class ExplainedHost(HostRow):
 
 
 class HostHolder(TypedDict):
-    """A job that keeps the host busy."""
+    """A row of `why` for a job that keeps the host busy."""
 
     kind: Literal["holder"]
     """The kind of row."""
@@ -135,7 +137,7 @@ class HostHolder(TypedDict):
 
 
 class KeptFiles(TypedDict):
-    """What has become of the sandboxes of the ended tasks that `show` has looked at."""
+    """The retention state of the sandboxes of the ended tasks that `show` has checked."""
 
     kept_until_us: NotRequired[int]
     """Until when the hosts keep all sandboxes that they still have, unless a disk fills or a host leaves."""
@@ -152,7 +154,7 @@ class KeptFiles(TypedDict):
 
 
 class Description(TypedDict):
-    """What `show` knows of a job or a task."""
+    """The output of `show`: the details of a job or a task."""
 
     job: ListedJob
     """The job's newest attempt, or the attempt that has run the task."""

@@ -1,4 +1,4 @@
-"""The rows of hosts."""
+"""The JSON row types for hosts and their pools."""
 
 from typing import NotRequired, TypedDict
 
@@ -10,7 +10,7 @@ class HostCordon(TypedDict):
     """An operator's request that a host gets no new tasks."""
 
     since_us: int
-    """When it was given."""
+    """When it was requested."""
     reason: NotRequired[str]
     """The operator's reason."""
     drain: NotRequired[JsonObject]
@@ -31,7 +31,9 @@ class HostCondition(TypedDict):
 
 
 class HostRow(TypedDict):
-    """A row of the query `agents`. Of the optional keys, an unreachable or gone host has `since_us`, `at_stake`."""
+    """A host with its state and resources: a row of the query `agents`. Of the optional keys, an unreachable or gone
+    host has `since_us`, `at_stake`.
+    """
 
     agent_id: AgentId
     """The id of its agent."""
@@ -99,7 +101,7 @@ class PoolHostRow(TypedDict):
 
 
 class PoolRow(TypedDict):
-    """A pool of hosts that come and go by demand."""
+    """A pool of hosts that are started and ended by demand."""
 
     name: str
     """Its name."""

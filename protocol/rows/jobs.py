@@ -1,4 +1,4 @@
-"""The rows of jobs. To a user, every framework is a job, whoever runs its scheduler."""
+"""The JSON row types for jobs. To a user, every framework is a job, whoever runs its scheduler."""
 
 from typing import Literal, NotRequired, TypedDict
 
@@ -8,7 +8,7 @@ from mesos_actor.protocol.rows.queue import QueueRow
 
 
 class HostedJob(TypedDict):
-    """A job whose scheduler the cluster runs."""
+    """The details of a job whose scheduler the cluster runs."""
 
     kind: str
     """`batch`, `service`, `cron` or `actors`."""
@@ -19,7 +19,7 @@ class HostedJob(TypedDict):
 
 
 class ScaleChange(TypedDict):
-    """A decision of autoscaling."""
+    """A change of a service's number of instances by autoscaling."""
 
     time_us: int
     """When it was made."""
@@ -32,12 +32,12 @@ class ScaleChange(TypedDict):
 
 
 class ScaleState(TypedDict):
-    """How a service scales by itself."""
+    """The autoscaling state of a service: its bounds, its latest reading, and its latest decision."""
 
     min: int
     """The fewest instances."""
     max: int
-    """The most."""
+    """The most instances."""
     per_copy: float
     """How much of the number one instance handles."""
     value: float | None
@@ -51,7 +51,7 @@ class ScaleState(TypedDict):
 
 
 class ProgressCounts(TypedDict):
-    """A batch's or a service's instances, a namespace's actors, or a cron job's kept runs."""
+    """The counts, by state, of a batch's or a service's instances, a namespace's actors, or a cron job's kept runs."""
 
     wanted: int
     """How many there are to be."""
@@ -68,7 +68,7 @@ class ProgressCounts(TypedDict):
 
 
 class JobStanding(TypedDict):
-    """The keys that decide a job's kind and state. The page has these without a query."""
+    """The keys of a job's row that decide its kind and state. The web page has these without a query."""
 
     state: Literal["active", "disconnected", "removed"]
     """Whether its scheduler is connected; `removed` once the job has ended."""
@@ -87,7 +87,7 @@ class JobStanding(TypedDict):
 
 
 class JobRow(JobStanding):
-    """A row of the query `frameworks`."""
+    """A job with its owner, state and resources: a row of the query `frameworks`."""
 
     framework_id: FrameworkId
     """The job's id."""
@@ -130,10 +130,11 @@ class JobRow(JobStanding):
     restarts: NotRequired[int]
     """Of a service whose instances have crashed in the last day: how often."""
     slow_stop: NotRequired[str]
-    """Of a service: tells of an instance that was killed at the end of its `kill_grace`, since the service last
-    changed."""
+    """Of a service: a text about an instance that was killed at the end of its `kill_grace`, since the service last
+    changed.
+    """
     scale: NotRequired[ScaleState]
-    """Of a service with a table `scale`."""
+    """The autoscaling state of a service with a table `scale`."""
     paused: NotRequired[str]
     """Why a batch starts nothing by its own wish: `held`, `starts later`, `waits for job 7`."""
     start_us: NotRequired[int]
@@ -147,7 +148,7 @@ class JobRow(JobStanding):
 
 
 class Applied(TypedDict):
-    """What `submit` or `apply` has done with one definition."""
+    """The result of `submit` or `apply` for one definition."""
 
     kind: Literal["batch", "service", "cron", "pool", "teams"]
     """What was defined."""
@@ -156,7 +157,7 @@ class Applied(TypedDict):
     change: Literal["created", "changed", "unchanged", "planned"]
     """What has become of the definition; `planned` in a dry run."""
     lines: list[str]
-    """The same for people, with the details."""
+    """The change for people, with the details."""
     number: NotRequired[int]
     """The job's number, except in a dry run."""
     framework_id: NotRequired[str]
@@ -202,7 +203,7 @@ class Interruptions(TypedDict):
 
 
 class JobAccounting(TypedDict, total=False):
-    """What the history adds to a job, if the cluster keeps one."""
+    """A job's accounting figures from the history, if the cluster keeps one."""
 
     kind: str
     """The value of its label `mesos-actor/kind`."""
@@ -233,7 +234,7 @@ class JobAccounting(TypedDict, total=False):
 
 
 class PastJob(JobAccounting):
-    """A row of the history's table `frameworks`. It has all keys of the accounting."""
+    """A job as the history records it: a row of its table `frameworks`. It has all keys of the accounting."""
 
     framework_id: FrameworkId
     """The job's id."""
@@ -248,7 +249,7 @@ class PastJob(JobAccounting):
 
 
 class ListedJob(JobRow, JobAccounting):
-    """A job with its accounting."""
+    """A job with its accounting, as `jobs` lists it."""
 
     job_state: str
     """`waiting`, `running`, `idle`, `finished`, `failed`, `cancelled` or `skipped`."""

@@ -1,4 +1,4 @@
-"""The rows that say who goes next, and when."""
+"""The JSON row types for the queue: waiting jobs, fair shares, and the demand for more hosts."""
 
 from typing import Literal, TypedDict
 
@@ -20,7 +20,7 @@ WaitReason = Literal[
 
 
 class QueueRow(TypedDict):
-    """A job with tasks that wait for a host."""
+    """A job's entry in the queue, while it has tasks that wait for a host."""
 
     framework_id: FrameworkId
     """The job's id."""
@@ -49,7 +49,7 @@ class QueueRow(TypedDict):
 
 
 class ShareRow(TypedDict):
-    """A role with all below it, or one user in a role."""
+    """The fair-share standing of a role with all roles below it, or of one user in a role."""
 
     role: str
     """The role's name."""
@@ -70,7 +70,7 @@ class ShareRow(TypedDict):
 
 
 class DemandRow(TypedDict):
-    """Equal tasks that more hosts would start."""
+    """A group of identical waiting tasks that could start if there were more hosts."""
 
     role: str
     """Their role."""

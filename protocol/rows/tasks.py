@@ -1,4 +1,4 @@
-"""The rows of tasks."""
+"""The JSON row types for tasks."""
 
 from typing import TypedDict
 
@@ -7,7 +7,7 @@ from mesos_actor.protocol.rows import Amounts
 
 
 class TaskIdentity(TypedDict):
-    """Which task it is, where it ran, and how it stands."""
+    """The keys that identify a task, its host and its state."""
 
     task_id: TaskId
     """Its id, which is unique among its job's live tasks."""
@@ -24,7 +24,7 @@ class TaskIdentity(TypedDict):
 
 
 class TaskBasics(TaskIdentity):
-    """What both the leader and the history know of a task."""
+    """The keys of a task that both the leader and the history have."""
 
     name: str
     """The name that its scheduler gave it."""
@@ -39,7 +39,9 @@ class TaskBasics(TaskIdentity):
 
 
 class TaskAccounting(TypedDict, total=False):
-    """What the history adds to a task, if the cluster keeps one. A time is 0 if it is unknown or has not come."""
+    """A task's accounting figures from the history, if the cluster keeps one. A time is 0 if it is unknown or has not
+    come.
+    """
 
     run_id: str
     """The id of this launch."""
@@ -102,11 +104,13 @@ class TaskAccounting(TypedDict, total=False):
 
 
 class PastTask(TaskBasics, TaskAccounting):
-    """A row of the history's table `tasks`. It has all keys of the accounting but `rss_bytes` and `oom_kills`."""
+    """A task as the history records it: a row of its table `tasks`. It has all keys of the accounting but `rss_bytes`
+    and `oom_kills`.
+    """
 
 
 class LocatedTask(TaskIdentity):
-    """What it takes to reach a task's sandbox."""
+    """The keys of a task that a client needs to reach its sandbox."""
 
     agent_address: Address
     """Where its agent listens; empty if that is gone or forgotten."""
@@ -117,7 +121,9 @@ class LocatedTask(TaskIdentity):
 
 
 class TaskRow(LocatedTask, TaskBasics, TaskAccounting):
-    """A row of the query `tasks`. Only commands about one job add the accounting."""
+    """A task with its state and resources: a row of the query `tasks`. Only commands about one job add the
+    accounting.
+    """
 
     healthy: bool | None
     """The result of its health check, while it runs and has one."""

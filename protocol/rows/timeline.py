@@ -4,7 +4,9 @@ from typing import Literal, TypedDict
 
 
 class Bar(TypedDict):
-    """Tasks of one job that hold a part of a host for a time. Those of other teams have no id, name or role."""
+    """A bar in the web page's timeline: tasks of one job that hold a part of a host for a time. Those of other teams
+    have no id, name or role.
+    """
 
     framework_id: str
     name: str
@@ -17,7 +19,7 @@ class Bar(TypedDict):
 
 
 class TimelineRow(TypedDict):
-    """A row of the query `timeline`: one host's future."""
+    """One host's expected use over time: a row of the query `timeline`."""
 
     agent_id: str
     hostname: str

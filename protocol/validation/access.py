@@ -21,8 +21,9 @@ from mesos_actor.protocol.validation.quotas import amounts_text, lineage, update
 from mesos_actor.protocol.validation.time_limits import time_limits_error
 
 MAX_TABLE_BYTES = 128 << 10
-"""The encoded size of the table, which every agent receives and stores."""
+"""The largest encoded size of the access table, which every agent receives and stores."""
 MAX_WEIGHT_MILLI = 1_000_000_000
+"""The highest weight of a role, in thousandths."""
 
 _PRINCIPAL = re.compile(r"\w[\w.@-]{0,199}", re.ASCII).fullmatch
 _USER = re.compile(r"\w[\w.@$-]{0,254}(:[\w.-]{1,255})?", re.ASCII).fullmatch
@@ -93,7 +94,7 @@ def make_teams(
 
 
 def digest_of(teams: Teams) -> str:
-    """Identify a result of `make_teams`."""
+    """Return the hash that identifies a result of `make_teams`."""
     return hashlib.blake2b(msgspec.json.encode(teams, order="sorted"), digest_size=8).hexdigest()
 
 
@@ -132,7 +133,7 @@ def teams_error(teams: Teams) -> str | None:
 
 
 def unused_role_error(access: Access, quotas: Iterable[Quota]) -> str | None:
-    """Say so if one of the quotas would bind no member, because no rule allows its role or a role below it."""
+    """Return an error if one of the quotas would bind no member, because no rule allows its role or a role below it."""
     granted = {role for rule in access.table.rules for role in rule.roles}
     with_parents = {parent for role in granted for parent in lineage(role)}
     for quota in quotas if access.enforced else ():

@@ -18,7 +18,7 @@ NAMES: Final = (
     *("MAC_OVERRIDE", "MAC_ADMIN", "SYSLOG", "WAKE_ALARM", "BLOCK_SUSPEND", "AUDIT_READ", "PERFMON", "BPF"),
     "CHECKPOINT_RESTORE",
 )
-"""In the order of their numbers, from 0."""
+"""The names of all Linux capabilities, in the order of their numbers, from 0."""
 
 DOCKER: Final = (
     *("AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW"),
@@ -26,6 +26,7 @@ DOCKER: Final = (
 )
 """The capabilities of root in a Docker container."""
 ALL: Final = "ALL"
+"""The name that stands for all capabilities in a list of dropped ones."""
 
 
 def mask_of(field: str, names: Iterable[str]) -> int:

@@ -9,10 +9,15 @@ from mesos_actor.protocol.messages.values import COMMAND, HTTP, HTTPS, KINDS, Ch
 from mesos_actor.protocol.resources.text import shown
 
 MIN_INTERVAL_MS = 100
+"""The shortest interval between a check's probes."""
 MAX_HEADER_CHARS = 1_000
+"""The most characters in all HTTP headers of a check together."""
 MAX_CHECK_MS = 365 * 24 * 3_600 * 1_000
+"""The upper bound of each duration of a check."""
 MAX_FAILURES = (1 << 32) - 1
-"""Mesos' frameworks use a huge number for a health check that never kills."""
+"""The highest `consecutive_failures` of a check. Mesos' frameworks use a huge number for a health check that never
+kills.
+"""
 RANGES = {
     "delay_ms": (0, MAX_CHECK_MS),
     "interval_ms": (MIN_INTERVAL_MS, MAX_CHECK_MS),
@@ -20,6 +25,7 @@ RANGES = {
     "grace_ms": (0, MAX_CHECK_MS),
     "consecutive_failures": (1, MAX_FAILURES),
 }
+"""The lowest and the highest value of each numeric field of a check."""
 
 
 def checks_error(task: Task) -> str | None:

@@ -1,4 +1,4 @@
-"""Validates a ContainerSpec. Pure; used by both master and agent."""
+"""Validation of a container's specification (ContainerSpec). Pure; used by both master and agent."""
 
 from __future__ import annotations
 
@@ -13,20 +13,26 @@ from mesos_actor.protocol.validation.network import NETWORKS, ports_error
 from mesos_actor.protocol.validation.secrets import secrets_error
 
 DOCKER = "docker"
+"""The container type that Docker Engine runs."""
 LINUX = "linux"
+"""The container type that the agent runs itself, with namespaces and cgroups."""
 TYPES = ("", DOCKER, LINUX)
+"""The valid values of `ContainerSpec.type`."""
 PULLS = ("missing", "always", "never")
+"""The valid policies for pulling an image."""
 MAX_VOLUMES = 1_000
+"""The most volumes of one container."""
 MAX_HOSTNAME = 64
-"""HOST_NAME_MAX of Linux."""
+"""The longest host name of a container: HOST_NAME_MAX of Linux."""
 VOLUME_NAME = r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}"
+"""A regular expression for the name of a Docker volume."""
 MAX_PATH_BYTES = 4_095
-"""PATH_MAX without its NUL."""
+"""The longest path: PATH_MAX without its NUL."""
 MAX_IMAGE_CHARS = 5_000
-"""A path and a tag."""
+"""The most characters in an image's name: enough for a path and a tag."""
 
 OURS = ("/proc", "/sys", "/dev")
-"""A volume mounted over one of these, or over the root, would hide the container's own system mounts."""
+"""The container's own system mounts, which no volume may hide. A volume over the root would hide them too."""
 
 
 def runs_in_engine(spec: ContainerSpec | None, image_types: tuple[str, ...]) -> bool:

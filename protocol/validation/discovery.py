@@ -9,6 +9,7 @@ from mesos_actor.protocol.messages.values import VISIBILITIES, Discovery, Task
 from mesos_actor.protocol.resources.text import shown
 
 MAX_SHUTDOWN_DELAY_MS = 600_000
+"""The longest `shutdown_delay_ms` of a task."""
 
 
 def shutdown_delay_error(task: Task) -> str | None:

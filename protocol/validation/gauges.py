@@ -1,4 +1,4 @@
-"""Validation of the gauges by which services scale."""
+"""Validation of gauges: the metrics that are read from tasks to autoscale a service."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.checks import check_error
 
 MAX_SAMPLE_MS = 30_000
+"""The longest timeout for reading a gauge."""
 MAX_SELECTOR_CHARS = 300
+"""The most characters in a gauge's port, JSON path or metric name."""
 MAX_VALUE = 10**13
-"""The sum of a hundred such numbers, in thousandths, fits in 64 bits."""
+"""The largest value of a gauge. The sum of a hundred such numbers, in thousandths, fits in 64 bits."""
 METRIC_LABEL = r'(\w++)\s*+=\s*+"((?:[^"\\]|\\.)*+)"'
+"""A regular expression for one label of a Prometheus metric, `name="value"`."""
 
 
 def gauge_error(gauge: Gauge) -> str | None:

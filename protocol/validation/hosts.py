@@ -17,13 +17,20 @@ from mesos_actor.protocol.messages.values import AgentInfo
 MAX_MACHINES = MAX_FEW
 """Limit on the machines of the whole schedule."""
 MAX_DRAIN_MS = 365 * 24 * 3_600 * 1_000
+"""The upper bound of the durations of a drain or a pool."""
 NOT_CORDONED = "Agent is not deactivated"
+"""The error text, in Mesos' words, for uncordoning an agent that has no cordon."""
 MAX_TIME_NS = 2**63 - 1
+"""The largest start or duration of a maintenance window."""
 MAX_POOLS = 50
+"""The most pools in a cluster."""
 MAX_CUT_OFFS = 10
-"""Work that so many hosts of pools in a row have not lasted for has reached a time limit, although it has had
-only a part of each host's life. Hosts that end in turns could otherwise pass it to and fro for ever."""
+"""The number of times in a row that the end of a pool's host may cut work off before that counts as reaching a time
+limit, although the work has had only a part of each host's life. Hosts that end in turns could otherwise pass it to and
+fro for ever.
+"""
 MAX_POOL_HOSTS = 1_000
+"""The most hosts in one pool."""
 
 
 def cordon_error(cordon: Cordon) -> str | None:

@@ -1,4 +1,4 @@
-"""Names of container images: where an image is, and which one.
+"""Parsing of container image references, which say where an image is stored and which one is meant.
 
     busybox                                  registry docker.io, repository library/busybox, tag latest
     registry.example:5000/team/app:1.2       another registry
@@ -23,16 +23,23 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.base import Value
 
 DEFAULT_REGISTRY = "docker.io"
+"""The registry of an image whose name has none."""
 _FORMER_DEFAULT = "index.docker.io"
 DEFAULT_TAG = "latest"
+"""The tag of an image in a registry whose name has neither tag nor digest."""
 MAX_REFERENCE_LENGTH = 4_096
+"""The most characters in an image reference."""
 MAX_REPOSITORY_LENGTH = 255
-"""Host and repository together (distribution: NameTotalLengthMax)."""
+"""The most characters in an image's host and repository together (distribution: NameTotalLengthMax)."""
 
 LAYOUT = "oci"
+"""The transport of an image in an OCI layout's directory."""
 LAYOUT_ARCHIVE = "oci-archive"
+"""The transport of an image in a tarball of an OCI layout."""
 DOCKER_ARCHIVE = "docker-archive"
+"""The transport of an image in a file that `docker save` has written."""
 REGISTRY = "docker"
+"""The transport of an image in a registry."""
 _ON_DISK = (LAYOUT, LAYOUT_ARCHIVE, DOCKER_ARCHIVE)
 
 _LABEL = r"[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?"
@@ -165,7 +172,9 @@ def is_in_sandbox(image: str) -> bool:
 
 
 class ImageSummary(NamedTuple):
-    """What a registry says about an image. `data_paths` are read only for an image that is named by its digest."""
+    """An image's digest and declared data paths, as its registry reports them. `data_paths` are read only for an image
+    that is named by its digest.
+    """
 
     digest: str
     data_paths: tuple[str, ...] = ()

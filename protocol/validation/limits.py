@@ -18,23 +18,29 @@ from mesos_actor.protocol.messages.values import NO_LIMITS, UNLIMITED, HugePages
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 
 MAX_CPUS_MILLI = 8_192_000
-"""The maximum processor count of Linux on x86-64 (NR_CPUS)."""
+"""The highest CPU limit, in thousandths: the maximum processor count of Linux on x86-64 (NR_CPUS)."""
 MIN_BYTES = 1
+"""The lowest limit on a size or a rate in bytes."""
 MAX_BYTES = 1 << 60
-"""Larger than any real memory size or rate, and well within the kernel's 64 bits."""
+"""The highest limit in bytes: larger than any real memory size or rate, and well within the kernel's 64 bits."""
 MAX_PIDS = 4_194_304
-"""The kernel's PID_MAX_LIMIT on 64 bits."""
+"""The highest limit on processes: the kernel's PID_MAX_LIMIT on 64 bits."""
 MAX_IO_WEIGHT = 10_000
+"""The highest I/O weight of a container."""
 MAX_IOPS = 1 << 31
+"""The highest limit on read or write operations per second."""
 PERIOD_US = 100_000
 """The period of cpu.max, the kernel's own default and Mesos' CPU_CFS_PERIOD."""
 MAX_PAGE_SIZES = 8
+"""The most sizes of huge pages that a task may limit."""
 MIN_PAGE_BYTES = 1 << 14
+"""The smallest accepted size of a huge page."""
 MAX_PAGE_BYTES = 1 << 40
+"""The largest accepted size of a huge page."""
 
 
 class Limit(NamedTuple):
-    """A number of TaskLimits: its field, its range, and the unit that error texts name."""
+    """The description of one numeric limit in TaskLimits: its field, its range, and the unit that error texts name."""
 
     field: str
     least: int
@@ -57,7 +63,7 @@ LIMITS = {
     "mem_swap": Limit("mem_swap_bytes", 0, MAX_BYTES, " bytes", may_be_unlimited=True),
     "pinned_cpus": Limit("pinned_cpus", 0, MAX_CPUS_MILLI // 1_000),
 }
-"""By their names in the text form. The one other limit, `hugetlb`, is a list."""
+"""The numeric limits of a task, by their names in the text form. The one other limit, `hugetlb`, is a list."""
 OWN_ONLY = {limit.field: name for name, limit in LIMITS.items() if name not in ("cpus", "mem", "pids")}
 """Limits that cannot be summed over an executor and its tasks: field -> name in the text form."""
 OWN_ONLY["hugetlb"] = "hugetlb"
@@ -95,8 +101,8 @@ def executor_task_error(limits: TaskLimits) -> str | None:
 
 
 class Total:
-    """Sums the resource requests and limits of an executor and its tasks, for their container. Adding or removing a
-    task takes constant time.
+    """A running sum of the resource requests and limits of an executor and its tasks, for their container. Adding or
+    removing a task takes constant time.
 
     If no member sets a limit, the sum does not set it. If one does, the others contribute their request (cpus, mem),
     and one unlimited member makes the sum unlimited. OWN_ONLY limits come from the executor's limits, `own`. Its

@@ -11,7 +11,7 @@ from mesos_actor.protocol.resources.details import mount_path_error
 from mesos_actor.protocol.resources.text import shown
 
 MAX_MOUNTS = 32
-"""Persistent volumes of one command."""
+"""The most persistent volumes of one command."""
 
 
 def mounts_of(command: Command, resources: Resources) -> list[VolumeMount]:
@@ -60,10 +60,13 @@ def mounts_error(command: Command, resources: Resources) -> str | None:
 # -- the directories that an image declares with VOLUME ---------------------------------------------------------------
 
 NO_VOLUME = "no volume is mounted where the image keeps its data"
+"""The warning for an image whose data would be lost with its container."""
 NO_VOLUME_REMEDY = "add a `volume` with that `path`; if the data may be lost, list the path in `container.ephemeral`"
+"""The advice that goes with the warning NO_VOLUME."""
 MAX_DATA_PATHS = 16
-"""Of an image's paths, so many are considered."""
+"""The most VOLUME paths of an image that are considered."""
 MAX_DATA_PATH_CHARS = 200
+"""The length to which an image's VOLUME path is cut."""
 
 
 def unmounted_paths(

@@ -14,30 +14,40 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.resources.bundle import Resources
 
 BRIDGE = "bridge"
+"""The network mode in which a container has its own address on the agent's bridge."""
 MAX_SEGMENT = 15
-"""IP has 16 code points for local use (RFC 2474, pool 2), and containers without a segment need one too."""
+"""The highest number of a network segment. IP has 16 code points for local use (RFC 2474, pool 2), and containers
+without a segment need one too.
+"""
 MARKS = tuple(number << 2 | 0b11 for number in range(MAX_SEGMENT + 1))
 """Each segment's DSCP. RFC 2474 leaves these values to local use, so clients outside the cluster do not send them."""
 SEGMENTS = {"": 0, "open": 0} | {str(number): number for number in range(1, MAX_SEGMENT + 1)}
 """`AccessRule.segment` -> `LaunchContainer.segment`."""
 NETWORKS = ("host", BRIDGE, "own", "none")
+"""The valid network modes of a container."""
 PROTOCOLS = ("tcp", "udp")
+"""The valid protocols of a published port."""
 MAX_PORTS = 100
-"""Published ports per container; also the maximum for a task of the built-in frameworks."""
+"""The most published ports per container; also the maximum for a task of the built-in frameworks."""
 MAX_PORT = 65_535
+"""The highest TCP or UDP port number."""
 EVERY_ADDRESS = "0.0.0.0"
+"""The `host_ip` that publishes a port on all of the host's addresses."""
 
 _PRIVATE = tuple(map(ipaddress.IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
-"""(RFC 1918)"""
+"""The private IPv4 networks (RFC 1918)."""
 DEFAULT_SUBNET = "172.30.0.0/16"
-"""Private (RFC 1918). Avoids Docker Engine's first choices (172.17 to 172.20) and common home and cloud subnets."""
+"""The default subnet of an agent's containers, which is private (RFC 1918). Avoids Docker Engine's first choices
+(172.17 to 172.20) and common home and cloud subnets.
+"""
 WIDEST = 16
+"""The shortest prefix length of the containers' subnet, for 65,533 containers."""
 NARROWEST = 29
-"""Subnet prefix lengths, for 65,533 and 5 containers."""
+"""The longest prefix length of the containers' subnet, for 5 containers."""
 
 
 def mapping_text(mapping: PortMapping) -> str:
-    """`31000:8080/tcp`, as a task reads it in its environment."""
+    """Format a port mapping like `31000:8080/tcp`, as a task reads it in its environment."""
     return f"{mapping.host_port}:{mapping.container_port}/{mapping.protocol}"
 
 

@@ -13,19 +13,25 @@ from mesos_actor.protocol.validation.limit_text import parse_size
 FILES = 5
 """The default number of files per stream, including the current one."""
 MAX_FILES = 100
+"""The most output files that may be kept per stream."""
 LEAST_FILE_BYTES = 64 * 1024
+"""The smallest rotation size that may be set for an output file."""
 MAX_FILE_BYTES = 1 << 50
+"""The largest rotation size that may be set for an output file."""
 
 HEAD_BYTES = 64 << 10
-"""So much of a log's beginning outlasts rotation, because programs print their settings there."""
+"""The size of a log's beginning that outlasts rotation, because programs print their settings there."""
 
 SHARE_OF_DISK = 200
-"""The default file size is 1/200 of the file system, so the 5 files of a stream take 1/40."""
+"""The divisor of the file system's size that gives the default rotation size. The 5 files of a stream take 1/40."""
 DEFAULT_LEAST_BYTES = 1 << 20
+"""The lower bound of the default rotation size."""
 DEFAULT_MOST_BYTES = 256 << 20
-"""Bounds of the default file size: 512 MiB is too large for an editor, and a file is copied in one step."""
+"""The upper bound of the default rotation size: 512 MiB is too large for an editor, and a file is copied in
+one step.
+"""
 SHARE_OF_REQUEST = 4
-"""Each stream takes at most a quarter of the disk space that its task requested."""
+"""The divisor of a task's requested disk space that bounds each output stream: at most a quarter."""
 
 
 def output_error(limit: OutputLimit) -> str | None:

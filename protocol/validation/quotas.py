@@ -15,8 +15,9 @@ from mesos_actor.protocol.resources.entry import MAX_SCALAR_MILLI
 from mesos_actor.protocol.resources.text import amount_text, name_error, scalar_text
 
 MAX_QUOTAS = 5_000
-"""Roles with a quota; when full, a new one is refused."""
+"""The most roles with a quota; beyond that, a new quota is refused."""
 INVALID = "Invalid QuotaConfig: "
+"""The prefix of the error texts for an invalid quota, as in Mesos."""
 
 
 def lineage(role: str) -> list[str]:
@@ -26,7 +27,7 @@ def lineage(role: str) -> list[str]:
 
 
 def amounts_text(amounts_milli: Mapping[str, int], separator: str = "; ") -> str:
-    """`cpus:1.5; mem:128MiB`, or `{}`."""
+    """Format amounts like `cpus:1.5; mem:128MiB`, or `{}` if there are none."""
     return separator.join(f"{name}:{amount_text(name, amounts_milli[name])}" for name in sorted(amounts_milli)) or "{}"
 
 

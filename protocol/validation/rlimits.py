@@ -17,7 +17,7 @@ KINDS: Final = frozenset(
         *("rttime", "sigpending", "stack"),
     )
 )
-"""As in Mesos' RLimitInfo. Linux no longer implements `locks`."""
+"""The kinds of rlimits, as in Mesos' RLimitInfo. Linux no longer implements `locks`."""
 
 MAX_VALUE: Final = (1 << 63) - 1
 """The largest value that can be passed to setrlimit(2): Python and our own system call take signed numbers."""

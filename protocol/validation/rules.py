@@ -60,9 +60,9 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.messages.agents import RegisterAgent
 
 MAX_DEMAND_PARTS = 10_000
-"""Kinds, ranges and items of resources in all demands of a framework together."""
+"""The most kinds, ranges and items of resources in all demands of a framework together."""
 MAX_ROLE_DEPTH = 10
-"""Levels of a role: `a/b/c` has three."""
+"""The most levels of a role: `a/b/c` has three."""
 REPORTED_STATES = frozenset(TaskState) - {TaskState.UNREACHABLE, TaskState.UNKNOWN}
 """The states that an agent may report. Only a master assigns the other two."""
 
@@ -71,7 +71,7 @@ _PLAIN_ID = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:-]{0,254}", re.ASCII).fullmatc
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,63}\$?", re.ASCII).fullmatch
 
 MAX_GANG_SHAPES = 20
-"""Demands that form one gang."""
+"""The most demands that may form one gang."""
 
 
 def refuse_us(filters: Filters) -> int:
@@ -317,6 +317,7 @@ def _surroundings_error(command: Command, whose: str) -> str | None:
 
 
 STOP_SIGNALS = ("TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "ALRM", "ABRT", "PWR", "KILL")
+"""The signals that a command may name as its `stop_signal`."""
 
 
 def _signal_or_ports_error(command: Command, whose: str) -> str | None:

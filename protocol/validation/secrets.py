@@ -9,7 +9,7 @@ from mesos_actor.protocol.environment import RESERVED
 from mesos_actor.protocol.messages.values import Command
 
 MAX_TASK_SECRETS = 16
-"""Secrets of one command."""
+"""The most secrets of one command."""
 
 _NAME = re.compile(r"\w[\w.-]{0,99}", re.ASCII).fullmatch
 

@@ -13,8 +13,9 @@ from mesos_actor.protocol.validation.container import mount_point_error
 from mesos_actor.protocol.validation.rules import fits, task_error
 
 MAX_GROUP_TASKS = 100
-"""A group is validated and launched in one turn of the master."""
+"""The most tasks in a group, which is validated and launched in one turn of the master."""
 MAX_GROUP_VOLUMES = 16
+"""The most `group_volumes` of one task."""
 TOO_LARGE = f"A task group has at most {MAX_GROUP_TASKS} tasks"
 MIXED = "A task group needs a Launch of its own, in which all tasks have the same 'group'"
 

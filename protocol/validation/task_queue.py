@@ -17,15 +17,17 @@ MAX_QUEUED = 31
 MAX_QUEUED_INDEXES = 1_000
 """Limit on the tasks that one `Launch.queued_indexes` stands for."""
 MAX_SLOTS = 250
-"""Limit on the tasks that those are queued behind: the master launches them all in one turn."""
+"""Limit on the tasks that an array's indexes are queued behind: the master launches them all in one turn."""
 MAX_PATTERN_CHARS = 4_096
+"""The most characters in the `OutputFile.array_patterns` of one file."""
 MAX_PLACEHOLDERS = 8
-"""Limits on all `OutputFile.array_patterns` of one file, which an agent expands for each index."""
+"""The most placeholders in the `OutputFile.array_patterns` of one file, which an agent expands for each index."""
 QUEUE_TIMEOUT_US = 1_000_000
-"""An agent drops a task that has been queued for this long. So a queue delays the next offer of its resources by at
-most this time, beyond the one task that then runs."""
+"""The time after which an agent drops a task that is still queued. So a queue delays the next offer of its resources by
+at most this time, beyond the one task that then runs.
+"""
 DROP_REASON = Reason.TASK_KILLED_DURING_LAUNCH
-"""With DROPPED, it means only that a queue has ended."""
+"""The reason that, with DROPPED, means only that a task's queue has ended before reaching it."""
 
 
 def is_queue_drop(state: str, reason: str) -> bool:

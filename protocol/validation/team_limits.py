@@ -23,18 +23,24 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.text import scalar_text
 
 MIN_MEM_BYTES: Final = 32 << 20
-"""The least that any container gets (isolation/cgroups/limits.py). A quota would not count all of a smaller request."""
+"""The least memory that a team's task may request, which is the least that any container gets
+(isolation/cgroups/limits.py). A quota would not count all of a smaller request.
+"""
 MEM_PER_PORT_BYTES: Final = 8 << 20
-"""Quotas and shares do not count ports, so they are tied to memory: one small task must not take all of a host's."""
+"""The memory that a team's task must request for each of its ports. Quotas and shares do not count ports, so they are
+tied to memory: one small task must not take all of a host's.
+"""
 MAX_PIDS: Final = ContainerSettings().container_pids_limit
+"""The highest process limit of a team's task."""
 MEM_PER_PID_BYTES: Final = 256 << 10
-"""Process ids are tied to memory too. Linux allows one thread for each 128 KiB (kernel.threads-max), so all tasks
-together get at most half."""
+"""The memory that a team's task must request for each process that its limit allows. Linux allows one thread for each
+128 KiB (kernel.threads-max), so all tasks together get at most half.
+"""
 PROBE_CPU_US: Final = {COMMAND: 50_000, HTTPS: 2_000, HTTP: 200, TCP: 200}
 """About the processor time that the agent needs for one probe, outside the task's limits. A command's supervisor is a
 Python process."""
 MAX_IO_WEIGHT: Final = 100
-"""The weight of a task that sets none."""
+"""The highest I/O weight of a team's task, which is the weight of a task that sets none."""
 MAX_RLIMITS: Final = {
     "nice": 0,
     "rtprio": 0,

@@ -8,7 +8,9 @@ from mesos_actor.protocol.messages.values import Template
 from mesos_actor.protocol.resources.text import shown
 
 MAX_TEMPLATES = 16
+"""The most templates of one command."""
 MAX_SIGNAL = 64
+"""The highest signal number that a template may name."""
 
 
 def templates_error(templates: Sequence[Template]) -> str | None:

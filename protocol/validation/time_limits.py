@@ -1,4 +1,4 @@
-"""What makes an operator's time limits valid, and how limits are compared."""
+"""Validation and comparison of the time limits that an operator sets for roles and partitions."""
 
 from __future__ import annotations
 
@@ -11,20 +11,23 @@ from mesos_actor.protocol.messages.quotas import TimeLimit
 from mesos_actor.protocol.resources.bundle import Resources
 
 MAX_TIME_LIMITS = 1_000
+"""The most roles and partitions that may have time limits."""
 TaskSize = tuple[int, int, int]
 
 FREE_GRACE_MS = 30_000
-"""This much of a grace period does not count as running time. (Slurm: KillWait)"""
+"""The part of a grace period that does not count as running time. (Slurm: KillWait)"""
 
 
 def task_size(resources: Resources) -> TaskSize:
-    """What tells a framework's demands apart in `Offer.too_long_by_default`. A whole shape may be large."""
+    """The short key that tells a framework's demands apart in `Offer.too_long_by_default`. A whole shape may
+    be large.
+    """
     amounts = resources.scalars()
     return amounts.get("cpus", 0), amounts.get("mem", 0), amounts.get("gpus", 0)
 
 
 def time_limits_error(limits: Sequence[TimeLimit]) -> str | None:
-    """Why a cluster cannot have these, or None."""
+    """Why a cluster cannot have these time limits, or None."""
     if len(limits) > MAX_TIME_LIMITS:
         return f"At most {MAX_TIME_LIMITS} roles and partitions may have time limits; remove some"
     return next(filter(None, map(_limit_error, limits)), None)

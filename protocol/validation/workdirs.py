@@ -1,4 +1,6 @@
-"""The name of a workdir: a user's folder, packed, which the masters store and a task starts in."""
+"""Names and size limits of workdirs. A workdir is a user's folder, packed, which the masters store and a task starts
+in.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +9,21 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 MAX_WORKDIR_BYTES = 256 << 20
-"""The files of one folder, before compression."""
+"""The largest total size of a workdir's files, before compression."""
 MAX_ARCHIVE_BYTES = 2 * MAX_WORKDIR_BYTES
-"""An archive also holds the files' names, and some files cannot be compressed."""
+"""The largest size of a workdir's archive. An archive also holds the files' names, and some files cannot be
+compressed.
+"""
 WORKDIRS_LABEL = "mesos-actor/workdirs"
 """The label in which a job names its workdirs, one a line. The masters keep those until the job has ended."""
 MAX_WORKDIRS_PER_JOB = 32
+"""The most workdirs that one job may name."""
 _NAME = r"sha256:([0-9a-f]{64}):([1-9][0-9]{0,9}):(.{0,300})"
 
 
 class WorkdirName(NamedTuple):
-    """The digest and the size of the archive, and the team for which it is stored. As a text: `sha256:HEX:SIZE:TEAM`.
+    """The content address of a workdir's archive: its digest, its size, and the team for which it is stored. As a text:
+    `sha256:HEX:SIZE:TEAM`.
 
     Teams share no archives, so that none can store other content under a digest that another team will use.
     """
@@ -28,7 +34,7 @@ class WorkdirName(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> WorkdirName | None:
-        """Return None if the text is no such name."""
+        """Parse a workdir's name; None if the text is no such name."""
         found = re.fullmatch(_NAME, text)
         if found is None or int(found[2]) > MAX_ARCHIVE_BYTES:
             return None

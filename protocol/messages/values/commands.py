@@ -1,4 +1,4 @@
-"""What a task executes, with the files, secrets and output that belong to the command."""
+"""The value types of a task's command, with the files, secrets and output that belong to it."""
 
 from typing import Literal
 
@@ -10,7 +10,7 @@ from mesos_actor.protocol.messages.bounds import Few, Id, Many, Strings, Text, V
 from mesos_actor.protocol.messages.values.containers import ContainerSpec, GroupVolume, OutputLimit, RLimit, VolumeMount
 
 WORKDIR_SCHEME = "workdir:"
-"""Begins the path of a `Uri` that names an archive on the masters."""
+"""The prefix of a `Uri` path that names a workdir's archive on the masters."""
 
 
 class SecretUse(Value, frozen=True):
@@ -64,7 +64,9 @@ class OutputFile(Value, frozen=True):
     if it sees `marker`. Otherwise, and in Docker Engine, the output stays in the sandbox."""
 
     streams: Few[Literal["stdout", "stderr"]]
-    """With both, stderr joins stdout in the sandbox too, which keeps their order. For only that, give no marker."""
+    """The streams that go to the file. With both, stderr joins stdout in the sandbox too, which keeps their order. For
+    only that, give no marker.
+    """
     directory: Text
     """An absolute path."""
     name: Text
@@ -136,9 +138,11 @@ class Checkpoint(Value, frozen=True):
     path: Id[str]
     """The folder's name."""
     line: Id[str]
-    """The same for all attempts that inherit from one another. It begins with the id of the first job and a slash."""
+    """The name shared by all attempts that inherit from one another. It begins with the id of the first job and a
+    slash.
+    """
     number: int
-    """Higher than that of each earlier attempt, and the same for all ranks of a gang."""
+    """The attempt's number: higher than that of each earlier attempt, and the same for all ranks of a gang."""
     expected: Few[ExpectedPart] = ()
     host_count: int = 1
     """On how many hosts the attempt runs."""
@@ -146,15 +150,19 @@ class Checkpoint(Value, frozen=True):
 
 
 OOM_KILLS_TASK = "task"
+"""The `oom_kill` policy that kills the whole task when its memory runs out."""
 OOM_KILLS_PROCESS = "process"
+"""The `oom_kill` policy that kills only one process when a task's memory runs out."""
 OOM_KILLS_PROCESS_AND_FAILS = "process-and-fail"
+"""The `oom_kill` policy that kills one process, and lets the task fail even if it exits with 0."""
 OOM_KILLS = (OOM_KILLS_TASK, OOM_KILLS_PROCESS, OOM_KILLS_PROCESS_AND_FAILS)
+"""All policies that `Command.oom_kill` can name."""
 OOM_NOTE = "so the kernel killed"
-"""Is in the last message of every task that has lost single processes for lack of memory."""
+"""A phrase that is in the last message of every task that has lost single processes for lack of memory."""
 
 
 class Command(Value, frozen=True):
-    """What to execute: an argument vector, or one string for `/bin/sh -c` when `shell` was asked for."""
+    """The command that a task executes: an argument vector, or with `shell` one string for `/bin/sh -c`."""
 
     argv: Strings
     """Appended to the image's entrypoint, if any. May be empty if the image defines what to run."""
@@ -167,9 +175,9 @@ class Command(Value, frozen=True):
     user: str = ""
     """Unix user to run as; empty: the framework's, else the agent's own. Another user needs an agent run by root."""
     container: ContainerSpec | None = None
-    """None: run on the agent's host, with the agent's default isolation."""
+    """The container in which it runs. None: on the agent's host, with the agent's default isolation."""
     rlimits: Many[RLimit] = ()
-    """At most one per kind. Other kinds are inherited from the agent."""
+    """Kernel limits for each process, at most one per kind. Other kinds are inherited from the agent."""
     output: OutputLimit = OutputLimit()
     """How much of its stdout and stderr is kept."""
     input: bool = False
@@ -189,7 +197,7 @@ class Command(Value, frozen=True):
     secret_uses: Few[SecretUse] = ()
     """Secrets that it gets as variables, or as files at paths of its choice."""
     output_files: Few[OutputFile] = ()
-    """Has no effect with `terminal`."""
+    """Files outside the sandbox that take its output. They have no effect with `terminal`."""
     ports: Few[int] = ()
     """The host's ports that a task's command needs. The task is dropped if one is in use. Each is among the task's
     resources, or among `Offer.unlisted_ports`."""
@@ -223,7 +231,7 @@ class Command(Value, frozen=True):
     """What is killed when memory runs out: the whole `task`, or one `process`. With `process-and-fail`, the task then
     fails even if it exits with 0. Empty: `process` with a terminal, else `task` until a person's session enters."""
     checkpoint: Checkpoint | None = None
-    """Set by the scheduler of a batch. Only for a command task."""
+    """The folder that it inherits from earlier attempts. Set by the scheduler of a batch. Only for a command task."""
 
     @property
     def oom_kill_at_start(self) -> str:

@@ -1,4 +1,4 @@
-"""A command's container and its limits: image, volumes, network, and how much the command may use."""
+"""The value types of a command's container and its limits: image, volumes, network, and resource limits."""
 
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.base import Value
@@ -21,7 +21,7 @@ class Volume(Value, frozen=True):
 
 
 class VolumeMount(Value, frozen=True):
-    """Where a command sees a persistent volume: one among its resources, or a shared volume of its offer."""
+    """The mount of a persistent volume for a command: one among its resources, or a shared volume of its offer."""
 
     role: Id[str]
     """The role for which the volume is reserved."""
@@ -30,7 +30,7 @@ class VolumeMount(Value, frozen=True):
     path: Id[str]
     """A file name in the sandbox or, with an image, any path."""
     read_only: bool = False
-    """Needs an image."""
+    """Whether the command cannot write the volume. Needs an image."""
     borrowed: bool = False
     """The volume is another of the task's own role on that agent, and stays available to whoever holds it."""
 
@@ -43,7 +43,7 @@ class GroupVolume(Value, frozen=True):
     path: Id[str]
     """Where the task sees it: a file name in its sandbox or, with an image, any path."""
     read_only: bool = False
-    """Needs an image."""
+    """Whether the task cannot write the directory. Needs an image."""
 
 
 class PortMapping(Value, frozen=True):
@@ -101,7 +101,9 @@ class ContainerSpec(Value, frozen=True):
 
 
 UNLIMITED = -1
-"""Explicitly no limit, where omitting the limit would mean the request or a default. (Mesos: infinity)"""
+"""The value that explicitly means no limit, where omitting the limit would mean the request or a default. (Mesos:
+infinity)
+"""
 
 
 class RLimit(Value, frozen=True):
@@ -117,7 +119,7 @@ class RLimit(Value, frozen=True):
 
 
 class OutputLimit(Value, frozen=True):
-    """How much of a command's stdout and of its stderr is kept. 0: use the agent's setting."""
+    """The rotation limits for a command's stdout and its stderr. 0: use the agent's setting."""
 
     file_bytes: int = 0
     """The size at which the file is rotated."""
@@ -144,11 +146,11 @@ class TaskLimits(Value, frozen=True):
     """
 
     cpus_milli: int | None = None
-    """None: may use all idle CPU time."""
+    """The most CPU time, in thousandths of a core. None: may use all idle CPU time."""
     mem_bytes: int | None = None
-    """The container is killed above this limit. None: equal to the request. UNLIMITED: no limit."""
+    """The memory limit, above which the container is killed. None: equal to the request. UNLIMITED: no limit."""
     pids: int | None = None
-    """Processes and threads. None: the agent's `container_pids_limit`. UNLIMITED: none."""
+    """The most processes and threads. None: the agent's `container_pids_limit`. UNLIMITED: none."""
     cpus_burst_us: int | None = None
     """CPU time that may be saved while idle and used in a burst above `cpus_milli`; at most the quota for 100 ms."""
     mem_high_bytes: int | None = None
@@ -167,17 +169,18 @@ class TaskLimits(Value, frozen=True):
     mem_swap_bytes: int | None = None
     """Swap allowed in addition to `mem_bytes`. None: no swap. UNLIMITED: all available swap."""
     hugetlb: Many[HugePages] = ()
-    """At most one per page size. Other page sizes are not limited."""
+    """Limits on huge pages, at most one per page size. Other page sizes are not limited."""
     pinned_cpus: int = 0
     """The number of exclusive processors, chosen by the agent; at most the requested `cpus`. The container runs only on
     them, and no other container of that agent does. If too few are free, the launch fails with NO_FREE_PROCESSORS."""
 
 
 NO_LIMITS = TaskLimits()
+"""The limits of a task that sets none, so that every default applies."""
 
 
 class UseSample(Value, frozen=True, kw_only=True):
-    """What a container uses at one time of the wall clock."""
+    """A sample of a container's resource use at one time of the wall clock."""
 
     framework_id: FrameworkId
     container_id: ContainerId
@@ -187,7 +190,7 @@ class UseSample(Value, frozen=True, kw_only=True):
     other_cpu_time_ms: int = 0
     """`Usage.orphans_cpu_time_ms`."""
     memory_bytes: int | None = None
-    """None at its end."""
+    """The memory in use; None at the container's end."""
     memory_peak_bytes: int = 0
     gpu_percent: int | None = None
     pid: int = 0

@@ -1,4 +1,4 @@
-"""Resource offers, the agents and frameworks between which they are made, and how a framework asks and answers."""
+"""The value types of resource offers: agents, frameworks, demands, offers, launches and filters."""
 
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.ids import (
@@ -20,7 +20,7 @@ from mesos_actor.protocol.resources.operations import ResourceOperation
 
 
 class FrameworkInfo(Value, frozen=True):
-    """Describes a framework. (Mesos: FrameworkInfo)"""
+    """The description with which a framework subscribes. (Mesos: FrameworkInfo)"""
 
     name: str
     user: str = ""
@@ -38,7 +38,7 @@ class FrameworkInfo(Value, frozen=True):
 
 
 class AgentInfo(Value, frozen=True):
-    """Describes an agent. (Mesos: SlaveInfo)"""
+    """The description with which an agent registers. (Mesos: SlaveInfo)"""
 
     hostname: str
     address: Address
@@ -65,7 +65,9 @@ class AgentInfo(Value, frozen=True):
 
     @property
     def agent_release(self) -> releases.Release:
-        """That of `version`. A simulated host, or one that a pool has yet to start, has the master's."""
+        """The release of the agent's `version`. A simulated host, or one that a pool has yet to start, has the
+        master's.
+        """
         return releases.parse_release(self.version) if self.version else releases.THIS
 
     @property
@@ -97,7 +99,7 @@ DEFAULT_REFUSE_MS = 5_000
 """How long a declined agent is not offered again (Mesos: Filters.refuse_seconds, 5 s)."""
 
 MAX_REFUSE_MS = 365 * 24 * 3600 * 1000
-"""Longer filters are cut to this (Mesos: 365 days)."""
+"""The longest time for which a filter holds; longer ones are cut to this (Mesos: 365 days)."""
 
 
 class Demand(Value, frozen=True):
@@ -175,7 +177,9 @@ class Unavailability(Value, frozen=True):
 
 
 class Offer(Value, frozen=True):
-    """Resources of one agent, promised to one framework in one role until taken, declined, rescinded or timed out."""
+    """A resource offer: resources of one agent, promised to one framework in one role until taken, declined, rescinded
+    or timed out.
+    """
 
     offer_id: Id[OfferId]
     """Names the offer in `accept`, `decline` and `on_rescinded`."""
@@ -224,7 +228,7 @@ class Offer(Value, frozen=True):
 
 
 class Launch(Value, frozen=True):
-    """Operation: launch these tasks. Each is validated separately. (Mesos: Offer.Operation.Launch)"""
+    """An operation on offers that launches tasks. Each task is validated separately. (Mesos: Offer.Operation.Launch)"""
 
     tasks: Tasks[Task]
     """The tasks, in the order of their launch."""
@@ -239,6 +243,6 @@ class Launch(Value, frozen=True):
 
 
 class Filters(Value, frozen=True):
-    """Controls when resources left unused by an accept or decline are offered again."""
+    """The settings that control when resources left unused by an accept or decline are offered again."""
 
     refuse_ms: int = DEFAULT_REFUSE_MS

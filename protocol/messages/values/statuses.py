@@ -1,4 +1,4 @@
-"""What is reported about a task: its status, its use of resources, and the cause of its end."""
+"""The value types of reports about a task: its status, its use of resources, and the cause of its end."""
 
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Role, TaskId, UpdateId
 from mesos_actor.protocol.messages.base import Value
@@ -16,7 +16,7 @@ class Statistics(Value, frozen=True):
     cpu_time_ms: int = 0
     """The CPU time of all its processes."""
     memory_peak_bytes: int = 0
-    """0: not known."""
+    """The most memory that was in use; 0: not known."""
     throttled_ms: int = 0
     """Time throttled by the CPU limit."""
     oom_kills: int = 0
@@ -32,7 +32,9 @@ class Statistics(Value, frozen=True):
 
 
 class InstanceEnd(Value, frozen=True, array_like=True):
-    """The life of an array's instance that has finished quickly. Times are on its agent's clock."""
+    """The launch, start and end times of an array's instance that has finished quickly. Times are on its
+    agent's clock.
+    """
 
     launched_us: int
     started_us: int
@@ -89,7 +91,7 @@ class Status(Value, frozen=True):
     changed_check: Id[str] = ""
     """The field of Task whose result caused this update: `health_check`, `readiness_check` or `check`."""
     group_executor: Id[ExecutorId] = ExecutorId("")
-    """As in Task; set by the agent."""
+    """The id of the default executor of the task's group, as in `Task`; set by the agent."""
     outdated: bool = False
     """With RUNNING: the endpoints in the task's variables or templates have changed, so it should be replaced."""
     is_reconciled_end: bool = False
@@ -118,7 +120,7 @@ class Status(Value, frozen=True):
 
 
 class EndCause(Value, frozen=True):
-    """Why a task has ended other than FINISHED: the fields of its last Status by which a scheduler decides."""
+    """The cause of a task's end other than FINISHED: the fields of its last Status by which a scheduler decides."""
 
     reason: Reason = Reason.NONE
     exit_status: int | None = None
@@ -145,7 +147,7 @@ class EndCause(Value, frozen=True):
 
 
 class TaskReport(Value, frozen=True):
-    """A task as its agent knows it; sent when an agent registers again."""
+    """An agent's description of one of its tasks; sent when the agent registers again."""
 
     framework_id: Id[FrameworkId]
     task_id: Id[TaskId]

@@ -1,4 +1,4 @@
-"""A task as its framework describes it for a launch, with its checks and the name under which others find it."""
+"""The value types that describe a task for its launch, with its checks, executor and service discovery."""
 
 from mesos_actor.protocol.ids import ExecutorId, TaskId
 from mesos_actor.protocol.messages.base import Value
@@ -9,6 +9,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.ranges import contains
 
 VISIBILITIES = ("FRAMEWORK", "CLUSTER", "EXTERNAL")
+"""The values that say who is meant to find a task in service discovery."""
 
 
 class NamedPort(Value, frozen=True):
@@ -21,17 +22,18 @@ class NamedPort(Value, frozen=True):
     protocol: Id[str] = ""
     """`tcp`, `udp`, or several with commas. Empty: not stated."""
     visibility: Id[str] = ""
-    """As in `Discovery`, for this port alone."""
+    """Who is meant to find this port, as in `Discovery`."""
     labels: Few[tuple[Text, Text]] = ()
     """Keys and values for readers of Mesos' APIs."""
 
 
 class Discovery(Value, frozen=True):
-    """Describes a task for service discovery. Endpoint lists use `name` and `ports`; the other fields are only passed
-    on to readers of Mesos' APIs. (Mesos: DiscoveryInfo)"""
+    """A task's metadata for service discovery. Endpoint lists use `name` and `ports`; the other fields are only passed
+    on to readers of Mesos' APIs. (Mesos: DiscoveryInfo)
+    """
 
     name: Id[str] = ""
-    """Empty: the task's name."""
+    """The name under which the task is found. Empty: the task's name."""
     ports: Few[NamedPort] = ()
     """The main port comes first. Empty: the task's `ports` resources."""
     visibility: Id[str] = "CLUSTER"
@@ -47,15 +49,22 @@ class Discovery(Value, frozen=True):
 
 
 COMMAND = "command"
+"""The kind of check that runs a command."""
 HTTP = "http"
+"""The kind of check that sends an HTTP request."""
 HTTPS = "https"
+"""The kind of check that sends an HTTP request over TLS."""
 TCP = "tcp"
+"""The kind of check that opens a TCP connection."""
 KINDS = (COMMAND, HTTP, HTTPS, TCP)
+"""All kinds of checks."""
 
 HEALTH = "health_check"
+"""The purpose of a check that kills an unhealthy task. Each purpose is named after its field of Task."""
 READINESS = "readiness_check"
+"""The purpose of a check that says whether a task is ready, and never kills it."""
 GENERAL = "check"
-"""The purposes of a check, each named after its field of Task."""
+"""The purpose of a check whose result is only reported."""
 
 
 class Check(Value, frozen=True):
@@ -130,7 +139,7 @@ class ExecutorInfo(Value, frozen=True):
 
 
 class LimitWarning(Value, frozen=True):
-    """A signal that tells a command task of a stop by the cluster: its time limit, a preemption, a drain or a reboot.
+    """A signal that warns a command task of a stop by the cluster: its time limit, a preemption, a drain or a reboot.
 
     An agent that restarts between the signal and the time limit sends the signal again.
     """
@@ -234,7 +243,7 @@ class Task(Value, frozen=True):
 
 
 class ArrayName(Value, frozen=True):
-    """What the ids of an array's tasks and containers are derived from (protocol/arrays.py)."""
+    """The prefix and seed from which the ids of an array's tasks and containers are derived (protocol/arrays.py)."""
 
     prefix: Id[str]
     seed: int

@@ -37,4 +37,4 @@ MASTER_EXTENSIONS: tuple[type, ...] = (
     JobQuery,
     TrialQuery,
 )
-"""For `Master(extensions=)`. A part may use those before it."""
+"""The parts that features add to a master, for `Master(extensions=)`. A part may use those before it."""

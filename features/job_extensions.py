@@ -1,4 +1,5 @@
-"""What other features add to jobs. Each function imports its own modules, so that a client loads no scheduler.
+"""The schedulers and report origins that other features add to jobs. Each function imports its own modules, so that a
+client loads no scheduler.
 
 Apart from `extensions`, because a scheduler process must not load the master, nor a master the schedulers.
 """

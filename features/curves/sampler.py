@@ -1,4 +1,4 @@
-"""An agent's part: has running containers measured, and passes the samples to the sandbox port.
+"""The agent's sampler of usage curves: has running containers measured, and passes the samples to the sandbox port.
 
 A young task is measured often, and an old one rarely. Intervals are powers of two on one grid, so containers share
 their measurements. Nothing is persisted here: after a restart, the port goes on with the curves that it finds.
@@ -21,13 +21,21 @@ from mesos_actor.protocol.messages.containers import AddSamples, Usage
 from mesos_actor.protocol.messages.values import Status, UseSample
 
 TIMER = "curves"
+"""The timer of the next measurement."""
 MIN_INTERVAL_US = 2 * SECOND_US
+"""The shortest time between two samples of a container."""
 MAX_INTERVAL_US = 32 * SECOND_US
+"""The longest time between two samples that a container's age alone leads to."""
 SAMPLES_PER_AGE = 10
+"""The ratio of a container's age to the time between its samples."""
 INTERVAL_PER_CONTAINER_US = SECOND_US // 4
-"""After its first sample, each container waits this long for each on the host. So a full host costs no more."""
+"""The least time between a container's samples, for each container on the host, so that a full host costs no more. It
+applies after the first sample.
+"""
 IDLE_FACTOR = 2
-"""A container that has used no CPU between its last two samples waits that many times as long for the others."""
+"""The multiple of INTERVAL_PER_CONTAINER_US that applies to a container that has used no CPU between its last two
+samples.
+"""
 
 
 class _Sampled(Struct):
@@ -59,7 +67,9 @@ def _started_us(container: TaskRun | Executor) -> int:
 
 
 class CurveSampler:
-    """Has a timer only while a container runs."""
+    """The extension of an agent that samples the resource use of running containers. It has a timer only while a
+    container runs.
+    """
 
     def __init__(self, agent: Agent) -> None:
         self._workload = agent.workload

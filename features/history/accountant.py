@@ -38,13 +38,19 @@ from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.senders import Sender
 
 KEY = "accounting"
+"""The record key of the accountant's state, and the prefix of all its other keys."""
 TASK_PREFIX = "accounting/task/"
+"""The prefix of the record keys of ended tasks."""
 USAGE_PREFIX = "accounting/usage/"
+"""The prefix of the record keys of usage counters."""
 REPORT_TIMER = "accounting-report"
+"""The timer that sends the next report to the leader."""
 ACCRUE_TIMER = "accounting-accrue"
+"""The timer that charges the usage of live tasks."""
 COLLECT_US = 100_000
 """The least time for which changes are collected before a report."""
 RETRY_US = 10 * SECOND_US
+"""The pause before an unconfirmed report is repeated."""
 ACCRUE_US = 60 * SECOND_US
 """Interval at which live tasks are charged."""
 MAX_UNCONFIRMED = 50_000
@@ -61,7 +67,9 @@ class _Sent(NamedTuple):
 
 
 class Accountant:
-    """Does nothing until a leader has said that it keeps a history."""
+    """The extension of an agent that records its tasks and their usage for the history. It does nothing until a leader
+    has said that it keeps a history.
+    """
 
     def __init__(self, agent: Agent) -> None:
         self._settings = agent.settings

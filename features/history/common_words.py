@@ -39,3 +39,4 @@ _MSGPACK_KEYS = (
 )
 
 COMMON_WORDS = _SLURM_REQUEST + _SLURM_SPEC + _BATCH_SPEC + _MSGPACK_KEYS
+"""The bytes of the preset dictionary with which an ended job's record is deflated."""

@@ -47,15 +47,17 @@ if TYPE_CHECKING:
 
 
 class JobRows(msgspec.Struct, frozen=True):
-    """How a query describes an ended job."""
+    """The way in which one query turns an ended job into a row."""
 
     build: Callable[[View, FrameworkRecord, Mapping[str, str]], Mapping[str, Any] | None]
-    """Gets the query's `match`. None leaves the job out."""
+    """The function that makes the row. It gets the query's `match`, and returns None to leave the job out."""
     needs_logs: bool = False
 
 
 class EndedJobs(LogArchive):
-    """Has no state for a question: the port sends the question back with its answer."""
+    """The part of the leader that answers queries about ended jobs, from the registry and the history. It keeps no
+    state for a query: the port sends the query back with its answer.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._tables = term.tables
@@ -136,7 +138,7 @@ class EndedJobs(LogArchive):
         return True
 
     def _tell_forgotten(self, ctx: Context, sender: Address, query: Query) -> bool:
-        """Any page of jobs comes with the horizon."""
+        """Answer the query `jobs/forgotten`. Any page of jobs comes with the horizon."""
         return self._list(ctx, sender, replace(query, limit=1))
 
     def _request(self, ctx: Context, sender: Address, query: Query | ReadJob, wanted: JobFilter) -> FindJobs:
@@ -146,7 +148,9 @@ class EndedJobs(LogArchive):
         )
 
     def _registry_horizon(self, ctx: Context) -> Horizon:
-        """The registry does not note what it drops, so any job that it lacks may have existed."""
+        """Return up to where the registry may have forgotten jobs. The registry does not note what it drops, so any job
+        that it lacks may have existed.
+        """
         oldest_us = ctx.wall_clock().to_wall_us(ctx.now_us) - self._tables.settings.registry_max_age_ms * 1_000
         return Horizon(ended_us=max(0, oldest_us), number=self._numbers.next_framework - 1)
 

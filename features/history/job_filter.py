@@ -16,13 +16,13 @@ from mesos_actor.protocol.messages.registry import FrameworkRecord
 from mesos_actor.protocol.task_state import ENDED_JOB_STATES, state_of_outcome
 
 MAX_VALUES = 100
-"""In one list of a filter."""
+"""The most values in one list of a job filter."""
 MAX_PAGE_BYTES = 1 << 20
-"""A page ends with the job that takes it beyond this."""
+"""The size limit of a page of ended jobs. A page ends with the job that takes it beyond this size."""
 
 
 class Page(NamedTuple):
-    """Ended jobs, the last to end first."""
+    """One page of ended jobs, the last to end first."""
 
     records: tuple[FrameworkRecord, ...]
     has_more: bool
@@ -62,7 +62,7 @@ def is_number(text: str) -> bool:
 
 
 def read_number(text: str) -> int:
-    """Return such a number. Raises InvalidInput."""
+    """Return the whole number in a text, which SQLite must be able to hold. Raises InvalidInput."""
     if not is_number(text):
         raise InvalidInput(f"{text[:100]!r} is not a whole number of at most 18 digits")
     return int(text)
@@ -76,7 +76,7 @@ def _read_list(text: str) -> tuple[str, ...]:
 
 
 def position_of(record: FrameworkRecord) -> tuple[int, str]:
-    """Return what orders ended jobs."""
+    """Return the sort key of an ended job."""
     return record.since_us, record.framework_id
 
 

@@ -25,8 +25,11 @@ from mesos_actor.protocol.messages.registry import FrameworkRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
 
 LENGTH_BYTES = 4
+"""The size of the field that holds the header's length."""
 FIRST_INDEX = 1 << 40
-"""Where a condensed log begins. No log in the registry gets that far, so a reader notices when a job has moved."""
+"""The index of the first chunk of a condensed log. No log in the registry gets that far, so a reader notices when a job
+has moved.
+"""
 
 
 class _Header(msgspec.Struct, array_like=True):

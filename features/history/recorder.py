@@ -43,22 +43,32 @@ from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.senders import Sender
 
 HISTORY = local("history")
+"""The address of the master's history port."""
 TIMER = "recorder"
+"""The timer that writes the waiting jobs to the history."""
 ARCHIVE_TIMER = "recorder-archive"
+"""The timer that tells the registry which jobs the history has stored."""
 COLLECT_US = 100_000
+"""How long jobs are collected for one write to the history."""
 ARCHIVE_US = 250_000
-"""So long stored jobs are collected for one write to the registry."""
+"""How long stored jobs are collected for one write to the registry."""
 RETRY_US = 10 * SECOND_US
+"""The pause before an unconfirmed write to the history or the registry is repeated."""
 MIN_PAUSE_MS = 500
+"""The shortest pause between an agent's reports."""
 PAUSE_PER_AGENT_MS = 5
-"""The pause between an agent's reports limits the leader's load to 200 reports a second."""
+"""The pause between an agent's reports, for each agent in the cluster. It limits the leader's load to 200 reports a
+second.
+"""
 MAX_WAITING = 100_000
 """Limit on jobs that wait for the history port, besides those that the registry holds for it. The next leader writes
 the others."""
 MAX_WRITTEN_JOBS = 500
+"""The most jobs in one write to the history or the registry."""
 MAX_WRITTEN_BYTES = 8 << 20
-"""A write ends with the job whose log takes it beyond this."""
+"""The size limit of one write to the history. A write ends with the job whose log takes it beyond this size."""
 OFF = "This cluster keeps no history; set history_max_age above 0 on its masters"
+"""The refusal of a query on a cluster that keeps no history."""
 
 
 def by_wall_clock(ctx: Context, record: FrameworkRecord) -> FrameworkRecord:
@@ -67,7 +77,9 @@ def by_wall_clock(ctx: Context, record: FrameworkRecord) -> FrameworkRecord:
 
 
 class Recorder:
-    """Keeps at most one write of frameworks in flight."""
+    """The part of the leader that writes agents' reports and jobs to the history, and passes queries on. It keeps at
+    most one write of frameworks in flight.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         tables = term.tables

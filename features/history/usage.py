@@ -22,19 +22,28 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.variables import ESCAPE
 
 MAX_MESSAGE_CHARS = 200
+"""The most characters of a message, a command or a label in a task's history row."""
 MAX_NAME_CHARS = 100
+"""The most characters of a name in a task's history row."""
 MAX_COUNT = 1 << 62
-"""Counters stop here, so that they fit a signed 64-bit integer."""
+"""The largest value of a usage counter, so that it fits a signed 64-bit integer."""
 MAX_DAYS = 31
-"""Days that one period is spread over. A longer one results from a wrong clock, and only its last days count."""
+"""The most days that one period of usage is spread over. A longer one results from a wrong clock, and only its last
+days count.
+"""
 MAX_ROWS_PER_PRINCIPAL = 2_000
-"""Above this, further counters are for top-level roles, because a principal may use any number of roles below."""
+"""The most usage counters of one principal with their full roles. Above this, further counters are for top-level roles,
+because a principal may use any number of roles below.
+"""
 MIB = 1 << 20
+"""The bytes in one MiB."""
 FAILURES = (TaskState.FAILED, TaskState.ERROR)
+"""The task states that the usage counts as failures."""
 NO_ORIGIN = LaunchOrigin()
+"""The empty origin, for a launch that has none."""
 
 UsageKey = tuple[int, str, str]
-"""`(day, principal, role)`"""
+"""The key of a usage counter: `(day, principal, role)`."""
 
 
 def task_row(
@@ -100,7 +109,9 @@ def _item(command: Command | None) -> str:
 
 
 def _gang_size(command: Command | None) -> int:
-    """The master sets the variable for a gang. Any other task may have anything in it."""
+    """Return the gang's size from the task's environment, or 0. The master sets the variable for a gang. Any other task
+    may have anything in it.
+    """
     text = "" if command is None else command.env.get(GANG_SIZE, "")
     return int(text) if text.isdecimal() and len(text) < 10 else 0
 
@@ -143,7 +154,9 @@ def days_of(from_us: int, to_us: int) -> Iterator[tuple[int, int]]:
 
 
 class UsageCounters:
-    """The counters by day, principal and role. `changed` has the keys that the caller has yet to persist."""
+    """An agent's counters of resource usage by day, principal and role. `changed` has the keys that the caller has yet
+    to persist.
+    """
 
     def __init__(self) -> None:
         self.rows: dict[UsageKey, UsageHistory] = {}

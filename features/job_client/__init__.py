@@ -1,1 +1,3 @@
-"""The client side of jobs: what the commands `submit`, `apply`, `wait` and their like do, and Python does too."""
+"""The client side of jobs: the code behind `submit`, `apply`, `wait` and similar commands, which the Python
+API shares.
+"""

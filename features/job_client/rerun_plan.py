@@ -25,11 +25,13 @@ from mesos_actor.protocol.resources.ranges import canonical
 Selection = Mapping[str, set[int]]
 """A group's name -> some of its indexes."""
 MAX_NAMED_RANGES = 5
+"""The most ranges of instances that a message names."""
 NOTHING_LEFT = "every instance has finished; to run the batch again, submit it without --again"
+"""The error for a rerun of a batch whose instances have all finished."""
 
 
 class Attempt(NamedTuple):
-    """One of the batches that make up a job."""
+    """One attempt of a job: its first batch, or a rerun."""
 
     framework_id: str
     state: BatchState
@@ -38,16 +40,16 @@ class Attempt(NamedTuple):
 
 
 class RerunPlan(NamedTuple):
-    """What the next attempt does with each instance that has not finished."""
+    """The plan of a batch's rerun, which says for each unfinished instance whether the rerun runs it."""
 
     chosen: Selection
-    """What it runs."""
+    """The instances that the rerun runs."""
     left: Selection
-    """What stays unfinished."""
+    """The instances that stay unfinished."""
     running: Mapping[str, Selection]
     """The id of each live attempt -> what that attempt runs."""
     passed_over: Selection
-    """What the user has named, although it has finished or belongs to a live attempt."""
+    """The instances that the user has named, although they have finished or belong to a live attempt."""
 
     def leftovers(self) -> list[Leftover]:
         """Return what the next attempt's scheduler must know of the instances that it does not run."""

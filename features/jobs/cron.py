@@ -34,11 +34,15 @@ if TYPE_CHECKING:
 SCHEDULED_TIME = "MESOS_ACTOR_SCHEDULED_TIME"
 """The environment variable that holds the time of a run, in ISO 8601."""
 MAX_ACTIVE_RUNS = 20
-"""Concurrent runs of one cron job. Further runs are skipped."""
+"""The most concurrent runs of one cron job. Further runs are skipped."""
 POLL_INTERVAL_S = 2.0
+"""The interval at which a cron job polls its active runs."""
 MAX_SLEEP_S = 3_600.0
+"""The longest delay of a cron job's timer while no run is active."""
 FAILOVER_TIMEOUT_S = 365 * 86_400.0
+"""How long the master keeps a cron job whose scheduler is disconnected."""
 SPEC_KEY = "spec"
+"""The record key of the cron job's last applied spec."""
 _CURSOR = "cursor"
 _RUN = "run/"
 
@@ -52,7 +56,9 @@ class Cursor(msgspec.Struct):
 
 
 class Run(msgspec.Struct):
-    """One run. `framework_id` is empty until its batch exists, and `outcome` until the run has ended."""
+    """The record of one run of a cron job. `framework_id` is empty until its batch exists, and `outcome` until the run
+    has ended.
+    """
 
     number: int
     scheduled_s: int
@@ -69,7 +75,9 @@ class Run(msgspec.Struct):
 
 
 class Cron(BuiltInFramework):
-    """Runs a batch on a schedule until it is torn down. Raises InvalidInput for an invalid schedule or time zone."""
+    """The scheduler of a cron job, which submits a batch on a schedule until it is torn down. Raises InvalidInput for
+    an invalid schedule or time zone.
+    """
 
     failover_timeout_s = FAILOVER_TIMEOUT_S
 
@@ -132,7 +140,7 @@ class Cron(BuiltInFramework):
 
     @property
     def is_paused(self) -> bool:
-        """Whether its owner or a restore keeps it from following the schedule."""
+        """Whether the job's owner or a restore has suspended the schedule."""
         return self.cursor.suspended or self.restore.is_held
 
     def on_registered(self, framework_id: FrameworkId) -> None:
@@ -212,7 +220,7 @@ class Cron(BuiltInFramework):
             self._store(other)
 
     def _adopt_rerun(self, rerun_id: str, run_id: str) -> None:
-        """Count a user's rerun as a run. Its submitter has seen to `overlap = "skip"`. Raises InvalidInput."""
+        """Count a user's rerun as a run. Its submitter has enforced `overlap = "skip"`. Raises InvalidInput."""
         if problem := id_error(rerun_id) or id_error(run_id):
             raise InvalidInput(problem)
         scheduled_s = {run.framework_id: run.scheduled_s for run in self.runs.values()}

@@ -1,4 +1,4 @@
-"""The memory of a batch's task, a command or a call that names none: the same share of a host as its cpus are.
+"""The default memory of a task, command or call that requests none: the same share of a host as its cpus are.
 
 The leader knows that share (actors/master_parts/problems/memory_share.py). Whoever creates the work asks, and writes
 the result into the work's definition, so the memory of submitted work never changes.
@@ -20,20 +20,24 @@ if TYPE_CHECKING:
     from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 
 MEMORY_SHARE = "memory-share"
-"""The query, the beginning of its operation ids, and the timer that repeats it."""
+"""The name of the query for the default memory. It also begins the query's operation ids, and names the timer that
+repeats the query.
+"""
 RETRY_S = 2.0
+"""The pause before an unanswered query for the default memory is repeated."""
 FRESH_S = 20.0
-"""How long a framework uses an answer, since hosts and quotas change."""
+"""How long a framework caches the leader's answer about the default memory, since hosts and quotas change."""
 MAX_IN_FLIGHT = 32
+"""The most queries for the default memory that await their answers at one time."""
 
 
 class MemoryQuestion(NamedTuple):
-    """What decides the default memory of one task."""
+    """The inputs from which the default memory of one task is computed."""
 
     needs: Needs
     """The task with `least_mib`, and all that runs beside the task: its sidecars, or a call's worker."""
     least_mib: int
-    """A hundredth of a core still needs memory for a program."""
+    """The lower bound of the default. A hundredth of a core still needs memory for a program."""
     limit_mib: int | None = None
 
     def default_mib(self, rows: Sequence[Mapping[str, Any]]) -> int:
@@ -73,7 +77,7 @@ def with_memory(data: dict[str, Any], sizes_mib: Mapping[str, int]) -> dict[str,
 
 
 class MemoryAnswer(NamedTuple):
-    """The default memory for a question, and when the leader told it."""
+    """The default memory of a task, with the time at which the leader reported it."""
 
     question: MemoryQuestion
     mem_mib: int
@@ -81,8 +85,10 @@ class MemoryAnswer(NamedTuple):
 
 
 class MemoryDefaults:
-    """Asks the leader for a framework. That framework calls `ask_again` at each registration and for the timer
-    MEMORY_SHARE, and `apply_rows` for results whose ids begin with MEMORY_SHARE."""
+    """A framework's cache of default memory sizes, which it fills by querying the leader. The framework calls
+    `ask_again` at each registration and for the timer MEMORY_SHARE, and `apply_rows` for results whose ids begin with
+    MEMORY_SHARE.
+    """
 
     def __init__(self, framework: BuiltInFramework) -> None:
         self._framework = framework
@@ -93,7 +99,7 @@ class MemoryDefaults:
         self._asked = 0
 
     def look_up_mib(self, question: MemoryQuestion) -> int | None:
-        """Return the memory if the leader has told it lately. Otherwise ask the leader, and return None."""
+        """Return the default memory if a fresh answer is cached. Otherwise ask the leader, and return None."""
         stale_before_s = self._framework.now_s - FRESH_S
         while self._answers and next(iter(self._answers.values())).at_s < stale_before_s:
             self._answers.popitem(last=False)

@@ -1,4 +1,5 @@
-"""Tells a task that brings its hosts down from one that was unlucky. Batches, gangs and services share this rule.
+"""The rule that distinguishes a task that crashes its hosts from one that was merely on hosts that failed. Batches,
+gangs and services share this rule.
 
 One host that crashes again and again says nothing about a task, so only different hosts count. And a task that runs for
 months will meet several power cuts, so running forgives.
@@ -13,14 +14,16 @@ from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 FORGIVE_US = 8 * 3_600 * 1_000_000
-"""An attempt forgives one earlier loss for each such time that it runs."""
+"""The running time of an attempt that forgives one earlier loss of a host."""
 
 LostHosts: TypeAlias = tuple[AgentId, ...]
 """The different agents that were lost under one instance, oldest first."""
 
 
 def is_host_lost(status: Status) -> bool:
-    """If a host goes down and returns quickly, the only sign is the unknown exit status of its tasks."""
+    """Whether the status shows that the task's host was lost. If a host goes down and returns quickly, the only sign is
+    the unknown exit status of its tasks.
+    """
     return status.state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN
 
 

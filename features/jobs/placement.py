@@ -14,17 +14,21 @@ from mesos_actor.protocol.resources.bundle import Resource, Resources
 UNLISTED = "unlisted_ports"
 """The name under which `HostPorts` adds `Offer.unlisted_ports` to an offer's resources. Only fixed ports use them."""
 AVOID_S = 30
+"""How long a scheduler avoids a port that an agent has found in use."""
 MAX_AVOIDED = 1_000
+"""The most ports in use that a scheduler remembers."""
 
 
 class HostPorts:
-    """Which ports of offers a scheduler can use. It avoids for a while those that agents have found in use."""
+    """A scheduler's filter for the network ports in offers, which avoids for a while those that agents have found in
+    use.
+    """
 
     def __init__(self) -> None:
         self._until_s: dict[tuple[AgentId, int], float] = {}
 
     def note(self, status: Status, now_s: float) -> None:
-        """Learn from an update."""
+        """Remember the ports that a status update reports as in use."""
         port = status.taken_port
         if port:
             self._until_s[status.agent_id, port] = now_s + AVOID_S

@@ -18,8 +18,9 @@ from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.messages.values import Offer
 
 PREFIX = "site/"
+"""The prefix of the record key of an agent's site."""
 MIN_PRUNED = 100
-"""Sites without tasks are deleted when the sites have doubled, and number at least this many."""
+"""The fewest sites at which those without tasks are deleted. That happens whenever the number of sites has doubled."""
 
 
 def has_zone(offer: Offer) -> bool:
@@ -28,7 +29,9 @@ def has_zone(offer: Offer) -> bool:
 
 
 class Sites:
-    """The sites in a framework's records, `kept`. A restarted scheduler gets no offers of full agents to learn them."""
+    """The sites of the agents that a framework uses, persisted in its records `kept`. A restarted scheduler gets no
+    offers of full agents from which to learn them.
+    """
 
     def __init__(self, kept: Mapping[str, bytes]) -> None:
         self._sites = {
@@ -65,7 +68,9 @@ class Sites:
 
 
 SPREAD = "spread"
+"""The placement strategy that prefers the zone and the agent with the fewest tasks."""
 PACK = "pack"
+"""The placement strategy that prefers the agent with the most tasks."""
 EXTRA_CANDIDATES = 32
 """Agents to request beyond one for each task. The scheduler core knows no scores, so a choice needs spare offers."""
 _Heap = list[tuple[int, int]]
@@ -73,7 +78,7 @@ _Heap = list[tuple[int, int]]
 
 
 class Placement:
-    """Counts where tasks run, and ranks offers for further tasks.
+    """A scheduler's helper that counts where its tasks run, and ranks offers for further tasks.
 
     Example:
         placement = Placement(["hostname:UNIQUE"])

@@ -23,11 +23,12 @@ JOINED_LABEL = "mesos-actor/joined-streams"
 COMMIT_LABEL = "mesos-actor/commit"
 """The label that holds the git commit of a job's workdir, with `+changes` if the folder differed from it."""
 SHORT_COMMIT_CHARS = 12
+"""The number of digits of a git commit that people are shown."""
 RESTORE_ADVICE = (
     f"{HELD_BY_RESTORE}, because it may have run since the backup; an operator ends that hold with: "
     "mesos-actor release --restored"
 )
-"""Follows "The job is"."""
+"""The advice about a job that a restore holds. The text follows "The job is"."""
 START_TIMEOUT_S = 30.0
 """How long a command waits for a scheduler that the cluster is starting."""
 _TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")

@@ -1,4 +1,5 @@
-"""The leader's part for pools: stores them, and keeps comparing their hosts with the waiting work.
+"""The leader's autoscaler for pools of rented hosts: stores the pools, and keeps comparing their hosts with the waiting
+work.
 
 A pass follows each allocation within a second, and each answer of a provider. It changes a pool by one write, and only
 a commit leads to calls. So a deposed leader starts nothing, and a new one needs no recovery code.
@@ -55,20 +56,27 @@ from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.senders import Sender
 
 PROVIDERS = local("providers")
+"""The address of the port that calls the providers of hosts."""
 TIMER = "host-pools"
+"""The timer of the autoscaler's next pass."""
 PASS_US = SECOND_US
+"""The usual delay before the autoscaler's next pass."""
 PAUSE_PER_JOB_US = 300
-"""A pass visits every waiting job, so a long queue makes passes rarer."""
+"""The pause between passes for each waiting job. A pass visits every waiting job, so a long queue makes
+passes rarer.
+"""
 ANSWER_PASS_US = 100_000
+"""The delay of the pass after a provider's answer or a change of a pool."""
 RECOVERY_US = 10 * SECOND_US
 """How long a new leader waits for missing agents, before it starts hosts for the work that they could take."""
 DRAIN = Drain(deadline_ms=3_600_000, mark_gone=True, force=True)
-"""The deadline is for the tasks of a surplus host, and for one that reaches an idle host at the last moment.
-Without force, a service's `min_instances` could keep a rented host for ever."""
+"""The drain with which a pool's host is removed. The deadline is for the tasks of a surplus host, and for one that
+reaches an idle host at the last moment. Without force, a service's `min_instances` could keep a rented host for ever.
+"""
 
 
 class Autoscaler(HostSupply):
-    """An extension of the master. It is also the leader's `HostSupply`."""
+    """The extension of the master that starts and ends the hosts of pools. It is also the leader's `HostSupply`."""
 
     def __init__(self, term: LeaderTerm) -> None:
         self.pools: dict[str, Lifecycle] = {}
@@ -193,7 +201,7 @@ class Autoscaler(HostSupply):
         return bool(self._cluster.not_reregistered) and now_us < self._term.facts.since_us + RECOVERY_US
 
     def _delay_us(self, life: Lifecycle, agents: Mapping[str, AnyAgent], now_us: int) -> int:
-        """Until the pool needs a pass although nothing happens."""
+        """Return the time until the pool needs a pass although nothing happens."""
         own = [agents.get(host.name) for host in life.hosts]
         if not life.is_calm or self._is_recovering(now_us) or not all(map(_is_staying, own)):
             return PASS_US

@@ -1,4 +1,4 @@
-"""The life of one pool's hosts: starting, running, stopping, forgotten.
+"""The state machine of one pool's hosts: starting, running, stopping, forgotten.
 
 These rules keep money safe:
 
@@ -41,25 +41,29 @@ from mesos_actor.protocol.messages.registry import PoolRecord
 from mesos_actor.protocol.validation.hosts import MAX_POOL_HOSTS
 
 FIRST_BACKOFF_US = 5 * SECOND_US
+"""The back-off after the first failed launch of a host."""
 MAX_BACKOFF_US = 1_800 * SECOND_US
+"""The longest back-off after failed launches of hosts."""
 BUSY_LIST_US = 5 * SECOND_US
+"""The pause between two listings of a provider's hosts while hosts come or go, or after an error."""
 CALM_LIST_US = 60 * SECOND_US
-"""Between two lists while hosts come or go, and otherwise."""
+"""The pause between two listings of a provider's hosts while no host comes or goes."""
 TERMINATE_AGAIN_US = 15 * SECOND_US
+"""The pause before the termination of a stopping host is repeated."""
 RECONNECT_US = 10 * SECOND_US
-"""An agent that only looks for a new leader is back within this time."""
+"""The time within which an agent that only looks for a new leader is back."""
 MAX_CALLS = 32
-"""Unanswered launches of one pool, apart from a gang's; and unanswered terminations."""
+"""The most unanswered launches of one pool, apart from a gang's; and the most unanswered terminations."""
 PROBE_AFTER_FAILURES = 2
-"""From then on, only one host or gang is tried at a time."""
+"""The number of failed launches from which only one host or gang is tried at a time."""
 PROBATION_US = 60 * SECOND_US
-"""For at most half of the pool's `lifetime`."""
+"""How long a host that has joined is on probation, up to half of the pool's `lifetime`."""
 LISTING: tuple[ProviderAction, str] = ("list", "")
-"""The key of the one call that is about no single host."""
+"""The key of the provider call that lists all hosts, the only call that is about no single host."""
 
 
 class Answer(NamedTuple):
-    """The end of a call."""
+    """The result of a call to a provider of hosts: when it was made and answered, and its error."""
 
     asked_us: int
     answered_us: int
@@ -67,7 +71,9 @@ class Answer(NamedTuple):
 
 
 class Lifecycle:
-    """Derives a pool's next state, and the calls that are due, from its committed `record`."""
+    """The state machine of one pool, which derives the next state and the due provider calls from the committed
+    `record`.
+    """
 
     def __init__(self, cluster_id: str, record: PoolRecord) -> None:
         self.record = record
@@ -165,7 +171,7 @@ class Lifecycle:
         return ("launch", host.name) in self._pending or ("terminate", host.name) in self._pending
 
     def error_of(self, action: ProviderAction) -> str:
-        """The words of a call of this kind that has failed, and not succeeded since."""
+        """The error text of a call of this kind that has failed, and not succeeded since."""
         errors = (answer.error for (asked, _), answer in self.answers.items() if asked == action)
         return next(filter(None, errors), "")
 
@@ -248,7 +254,9 @@ class Lifecycle:
         return replace(host, joined_us=0), state
 
     def _with_launch(self, host: PoolHost) -> PoolHost:
-        """An answered launch need not be given its whole timeout."""
+        """Return the host's record, updated with the provider's answer to its launch. An answered launch need not be
+        given its whole timeout.
+        """
         launch = self.answers.get(("launch", host.name))
         if launch is None:
             return host

@@ -10,6 +10,7 @@ import hashlib
 import re
 
 RANDOM_BITS = 24
+"""The number of random bits in a host's name."""
 
 
 def make_name(cluster_id: str, pool: str, slot: int, random_bits: int) -> str:

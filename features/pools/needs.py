@@ -1,4 +1,6 @@
-"""Decides in each pass which hosts the waiting jobs need, and remembers how long they have waited."""
+"""Decides in each pass of the autoscaler which pool hosts the waiting jobs need, and remembers how long the jobs have
+waited.
+"""
 
 from __future__ import annotations
 
@@ -26,20 +28,22 @@ from mesos_actor.protocol.messages.hosts import PoolState
 from mesos_actor.protocol.validation.time_limits import exceeds
 
 UNUSED_US = 60 * SECOND_US
+"""How long a waiting job may leave a suitable host idle before it is barred from the pool."""
 BARRED_US = 3_600 * SECOND_US
-"""A job that leaves a suitable host idle for UNUSED_US starts no hosts of that pool for this long. It has a
-reason that its demand does not show, and would have hosts started and ended for ever."""
+"""How long a job starts no hosts of a pool after it has left a suitable host idle for UNUSED_US. The job has a reason
+that its demand does not show, and would have hosts started and ended for ever.
+"""
 
 
 class HostLaunch(NamedTuple):
-    """Hosts of one pool that are started together."""
+    """A set of hosts of one pool that are started together."""
 
     hosts: int
     gang: str = ""
 
 
 class Needs:
-    """The result of the latest `update`."""
+    """The hosts that pools must start or keep for the waiting jobs, as of the latest `update`."""
 
     def __init__(self) -> None:
         self.launches: defaultdict[str, list[HostLaunch]] = defaultdict(list)
@@ -152,7 +156,9 @@ class Needs:
 
 
 def _ends_before_default_limit(view: View, work: Unmet, source: PoolSupply) -> bool:
-    """A demand gets a partition's default only once that has a host, which would then have been started in vain."""
+    """Whether a new host's lifetime is too short for the work's default time limit. A demand gets a partition's default
+    only once that has a host, which would then have been started in vain.
+    """
     limits = view.cluster.time_limits
     host = source.empty
     if host.left_ms is None or not limits.binds(view.cluster.frameworks[work.framework_id]):
@@ -164,7 +170,7 @@ def _ends_before_default_limit(view: View, work: Unmet, source: PoolSupply) -> b
 
 
 def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[PoolSupply]:
-    """The highest priority first, and then the smallest hosts."""
+    """Return the supply of each pool: the highest priority first, and then the smallest hosts."""
 
     def rank(source: PoolSupply) -> tuple[int, list[int], str]:
         pool = source.pool
@@ -182,7 +188,7 @@ def _make_sources(view: View, states: Mapping[Lifecycle, PoolState]) -> list[Poo
 def _measure_hosts(
     view: View, states: Mapping[Lifecycle, PoolState], sources: Sequence[PoolSupply], waiting: Sequence[Unmet]
 ) -> list[PlannedHost]:
-    """Lasting hosts come first, and starting ones last."""
+    """Return the free capacity of each host. Lasting hosts come first, and starting ones last."""
     hosts = {life.pool.name: state.hosts for life, state in states.items()}
     pool_of = {host.name: pool for pool in hosts for host in hosts[pool]}
     agents = sorted(view.cluster.agents.values(), key=lambda agent: agent.info.ephemeral)

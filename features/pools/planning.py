@@ -32,11 +32,11 @@ from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.ranges import Ranges
 
 MAX_WORK = 20_000
-"""Comparisons of a demand with a host or a constraint, in one plan. Later work waits for another."""
+"""The most comparisons of a demand with a host or a constraint, in one plan. Later work waits for another."""
 
 
 class PlannedHost(msgspec.Struct, eq=False):
-    """A host, and what the plan has left of it."""
+    """An existing or future host in a capacity plan, with the resources that the plan has left free on it."""
 
     info: AgentInfo
     kind: Literal["busy", "open", "starting", "new"]
@@ -48,12 +48,12 @@ class PlannedHost(msgspec.Struct, eq=False):
     pool: str = ""
     agent_id: str = ""
     left_ms: int | None = None
-    """Until it ends."""
+    """The time until the host's lifetime ends."""
     taken_slots: int = 0
     unlisted_ports: Ranges = ()
     """The ports outside its resources that are taken."""
     start_after_ms: int = 0
-    """Of a new one: how long work must have waited for it."""
+    """For a new host: how long work must have waited for it."""
     planned: list[tuple[ResourceRequest, Load]] = []
     """What the plan has put there."""
 
@@ -75,7 +75,9 @@ class PlannedHost(msgspec.Struct, eq=False):
         return fit(request, spec, self._free_capacity(request, spec), peers, windows).count
 
     def _free_capacity(self, request: ResourceRequest, spec: HostSpec) -> FreeCapacity:
-        """Each request counts its own kinds of scalars, so those are kept by name."""
+        """Return the host's free capacity in the terms of this resource request. Each request counts its own kinds of
+        scalars, so those are kept by name.
+        """
         usable = self.info.resources.for_role(request.demand.role)
         free = tuple(min(self.free[name], usable.scalar(name)) for name in request.kinds.index)
         taken_ports = ranges.union(ranges.subtract(spec.ports, self.free_ports), self.unlisted_ports)
@@ -85,13 +87,15 @@ class PlannedHost(msgspec.Struct, eq=False):
         return capacity
 
     def _would_waste_gpus(self, request: ResourceRequest) -> bool:
-        """GPUs cost too much to be rented for their cpus."""
+        """Whether a task without GPUs would use a coming GPU host whose pool it does not name. GPUs cost too much to be
+        rented for their cpus.
+        """
         if not self.is_coming or not self.info.resources.scalar("gpus") or request.demand.shape.scalar("gpus"):
             return False
         return Constraint(POOL_ATTRIBUTE, Operator.EQUALS, self.pool) not in request.conditions
 
     def add_tasks(self, request: ResourceRequest, count: int) -> None:
-        """Deduct so many tasks."""
+        """Deduct the resources of `count` tasks."""
         spec = self.spec
         load = request.load_on(spec, self._free_capacity(request, spec), count)
         self.planned.append((request, load))
@@ -104,13 +108,13 @@ class PlannedHost(msgspec.Struct, eq=False):
 
 
 class PoolSupply(msgspec.Struct, eq=False):
-    """A pool, as far as a plan needs it."""
+    """A pool as a capacity plan sees it: what a new host would have, and how many hosts may be started."""
 
     pool: Pool
     empty: PlannedHost
     """A new host, without what the services with `every_host` will take."""
     hosts_left: int
-    """How many it may start now."""
+    """How many hosts the pool may start now."""
 
     def plan_host(self, name: str, kind: Literal["starting", "new"]) -> PlannedHost:
         empty = self.empty
@@ -129,17 +133,18 @@ class _Part(NamedTuple):
 
 
 class PlannedPlacement(NamedTuple):
-    """Where the plan has put some work."""
+    """The hosts on which a capacity plan has put one piece of waiting work."""
 
     planned_hosts: list[PlannedHost]
     new_hosts: list[PlannedHost]
-    """Those of them that were added for it."""
+    """The hosts that the plan has added for this work."""
     lacking: PoolSupply | None = None
     """A pool that could hold more of it, but may not start enough hosts."""
 
 
 class CapacityPlan:
-    """Takes work piece by piece. `planned_hosts` are tried in their order.
+    """A first-fit packing of waiting work on existing and new hosts, to which work is added piece by piece.
+    `planned_hosts` are tried in their order.
 
     `count_peers` returns, for each demand of some work, where the tasks run that its relations count.
     """

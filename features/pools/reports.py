@@ -1,4 +1,4 @@
-"""A pool's row, problems and metrics."""
+"""The reports about a pool of rented hosts: its row in the query, its problems and its metrics."""
 
 from __future__ import annotations
 
@@ -19,9 +19,11 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.hosts import PoolRow
 
 HOUR_US = 3_600 * SECOND_US
+"""One hour, the unit in which the use of hosts is reported."""
 SHOWN_US = 600 * SECOND_US
 """How long a failed launch stays a problem after its back-off, if nothing is tried again."""
 SLOW_END_US = 600 * SECOND_US
+"""The time after which a stopping host that still exists is reported as a problem."""
 
 
 def _used_us(life: Lifecycle, now_us: int) -> int:

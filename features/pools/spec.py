@@ -1,4 +1,4 @@
-"""A pool's file, and the `Pool` that it describes."""
+"""Parses and validates the file that defines a pool of rented hosts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mesos_actor.protocol.validation.hosts import pool_error
 
 
 class ProviderTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The settings of one provider."""
+    """The base class of a provider's settings in a pool's file."""
 
     LIST_DELAY: ClassVar[str] = "10s"
     """The default of the pool's `list_delay`."""
@@ -29,7 +29,7 @@ class ProviderTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class CommandTable(ProviderTable, frozen=True):
-    """The operator's own lines for /bin/sh."""
+    """The settings of the command provider in a pool's file: the operator's own lines for /bin/sh."""
 
     launch: str
     terminate: str
@@ -42,7 +42,7 @@ class CommandTable(ProviderTable, frozen=True):
 
 
 class SlurmTable(ProviderTable, frozen=True):
-    """docs/operate/providers.md describes the keys of this table and the next."""
+    """The settings of the Slurm provider in a pool's file. docs/operate/providers.md describes the keys."""
 
     RESERVED: ClassVar[str] = "array clusters job-name nodes ntasks requeue test-only time time-min uid wait wrap"
     """The options of sbatch by which a host would no longer be one job that the pool finds, with its lifetime."""
@@ -69,11 +69,13 @@ class SlurmTable(ProviderTable, frozen=True):
 
 
 class Ec2Table(ProviderTable, frozen=True):
-    """A launch template, and where it is."""
+    """The settings of the EC2 provider in a pool's file: a launch template, and where it is. docs/operate/providers.md
+    describes the keys.
+    """
 
     LIST_DELAY: ClassVar[str] = "1m"
     MAX_SETUP_BYTES: ClassVar[int] = 14 << 10
-    """EC2 takes 16 KiB of user data, and the line that joins needs a part."""
+    """The largest setup script. EC2 takes 16 KiB of user data, and the line that joins needs a part."""
 
     region: str
     launch_template: str
@@ -95,7 +97,7 @@ class Ec2Table(ProviderTable, frozen=True):
 
 
 class PoolFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """docs/operate/pools.md describes the keys."""
+    """The parsed file that defines a pool of rented hosts. docs/operate/pools.md describes the keys."""
 
     name: str
     resources: str

@@ -1,4 +1,6 @@
-"""Reads the leader's tables for a plan: what is free on each host, and what a pool's new host would have."""
+"""Reads the leader's tables for the pools' capacity plan: what is free on each host, and what a pool's new host would
+have.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +21,16 @@ from mesos_actor.protocol.messages.values import AgentInfo, Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
 JUST_JOINED_US = 35 * SECOND_US
-"""Longer than a host is kept for the services with `every_host`."""
+"""How long a pool's host counts as just joined. This is longer than a host is kept for the services with
+`every_host`.
+"""
 USUAL_PORTS = Resources.parse("ports:[31000-32000]")
+"""The ports that a new host is assumed to have if its pool names none."""
 
 MAX_OVERHEAD_MS = 120_000
-"""A host spends a part of its lifetime on joining and leaving. A task that needs that too would start hosts in vain."""
+"""The most of a host's lifetime that is set aside for joining and leaving. A host spends a part of its lifetime on
+joining and leaving. A task that needs that too would start hosts in vain.
+"""
 
 
 def describe_host(pool: Pool) -> AgentInfo:
@@ -34,7 +41,7 @@ def describe_host(pool: Pool) -> AgentInfo:
 
 
 def find_ephemeral_agents(cluster: ClusterState) -> dict[str, AnyAgent]:
-    """Return those that are not gone, by their hosts' names."""
+    """Return the ephemeral agents that are not gone, by their hosts' names."""
     unreachable = [record for record in cluster.inactive_agents.values() if record.state == "unreachable"]
     agents: list[AnyAgent] = [*unreachable, *cluster.agents.values()]
     return {agent.info.hostname: agent for agent in agents if agent.info.ephemeral}

@@ -1,4 +1,6 @@
-"""The leader's part: an agent saves only under its own id, and a reader needs the same rights as at that agent."""
+"""The leader's access control for saved results: an agent saves only under its own id, and a reader needs the same
+rights as at that agent.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,9 @@ from mesos_actor.protocol.senders import Sender
 
 
 class ResultsAccess:
-    """Stands between the port `results` and its users. It has no state: they repeat what is not answered."""
+    """The part of the leader that authorizes saves and reads of results, and passes them to the port `results`. It has
+    no state: its users repeat what is not answered.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._access = term.cluster.access

@@ -1,4 +1,4 @@
-"""The agent's part: remembers which sandboxes hold results, and saves them during a drain.
+"""The agent's saver of results: remembers which sandboxes hold results, and copies them to the masters during a drain.
 
 An ephemeral agent may vanish without notice, so it saves after each task. Only declared files can prevent a removal.
 Logs are saved for the ended tasks that the agent remembers anyway.
@@ -33,24 +33,33 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 
 KEY_PREFIX = "results/"
+"""The prefix of the record key of a sandbox whose declared files are not saved yet."""
 SAVED_PREFIX = "saved-results/"
-"""For a sandbox whose declared files are saved. A later drain saves the files again, and not just shortened logs."""
+"""The prefix of the record key of a sandbox whose declared files are saved. A later drain saves the files again, and
+not just shortened logs.
+"""
 PROGRESS_KEY = "drain-progress"
-"""Lists the sandboxes whose logs an unfinished drain has saved, so that a host that keeps crashing gets to the end."""
+"""The key of the record that lists the sandboxes whose logs an unfinished drain has saved, so that a host that keeps
+crashing gets to the end.
+"""
 MAX_PROGRESS = 10_000
 """The most sandboxes under PROGRESS_KEY. Further logs are saved again after a restart."""
 ROUND_TIMER = "results-round"
+"""The timer that begins the next round of saving."""
 RESEND_TIMER = "results-resend"
+"""The timer that repeats an upload's unanswered messages."""
 ROUND_SANDBOXES = 100
+"""The most sandboxes that one round saves."""
 LOG_PAUSE_US = SECOND_US
-"""Outside a drain, this pause between two rounds of logs limits what a flood of short tasks costs."""
+"""The pause between two rounds of saving logs outside a drain, which limits what a flood of short tasks costs."""
 RETRY_US = 30 * SECOND_US
 """How often a drain offers refused results again."""
 HISTORY_PATIENCE_US = 30 * SECOND_US
-"""Readers find old tasks by the history, so an empty host waits this long for the masters to confirm its rows."""
+"""How long an empty host waits for the masters to confirm its history rows, by which readers find old tasks."""
 MAX_UNSAVED = 200_000
-"""The sandboxes with declared files that are remembered. Beyond that the oldest is forgotten, with a warning."""
+"""The most sandboxes with declared files that are remembered. Beyond that the oldest is forgotten, with a warning."""
 MAX_NAMED = 3
+"""The most jobs that a message about unsaved results names."""
 
 
 class _Saved(Struct, frozen=True, array_like=True):
@@ -68,7 +77,9 @@ class _Progress(Struct, frozen=True):
 
 
 class Saver(ResultKeeper):
-    """Runs one `Upload` at a time. It comes after `Accountant`."""
+    """The extension of an agent that saves ended tasks' results to the masters, one `Upload` at a time. It comes after
+    `Accountant`.
+    """
 
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
@@ -194,7 +205,9 @@ class Saver(ResultKeeper):
 
     @handles(ResultsFetched, sender=Sender.ANYBODY)
     def on_fetched(self, ctx: Context, sender: Address, message: ResultsFetched) -> None:
-        """Only the owner's word counts. A drain still saves the files, since others may want to read them."""
+        """Record that results were fetched, if their owner says so. A drain still saves the files, since others may
+        want to read them.
+        """
         for name in message.containers:
             saved = self._saved.get(name)
             sandbox = saved.sandbox if saved else self._unsaved.get(name)
@@ -298,7 +311,7 @@ class Saver(ResultKeeper):
     # -- one round -----------------------------------------------------------------------------------------------------
 
     def _begin_round(self, ctx: Context, sandboxes: Iterator[Sandbox]) -> bool:
-        """Returns False if there is nothing to save."""
+        """Begin to upload the next sandboxes. Returns False if there is nothing to save."""
         self._round = list(islice(sandboxes, ROUND_SANDBOXES))
         if not self._round:
             return False

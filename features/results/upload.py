@@ -1,4 +1,5 @@
-"""Turns sandboxes into pieces for the masters: the answers that the agent would give to reads and listings.
+"""Splits sandboxes into pieces that are saved on the masters. The pieces are the answers that the agent would give to
+reads and listings.
 
 A listing follows the content that it describes. So whatever can be listed has been saved completely.
 """
@@ -22,16 +23,18 @@ from mesos_actor.protocol.validation.output_limit import HEAD_BYTES, head_of
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[ReadFile | ListFiles | SaveResults, Any, T]
-"""Yields requests without an id, and is sent the answers to reads and listings."""
+"""The generator of an upload, which yields requests without an id, and is sent the answers to reads and listings."""
 
 LOGS = (STEP_LOG, *STREAMS)
+"""The log files of a sandbox, which are saved in shortened form."""
 LOG_END_BYTES = 64 << 10
+"""How much of the end of a log is saved."""
 MAX_ENTRIES = 10_000
-"""The files and directories of one task."""
+"""The most files and directories that are saved of one task."""
 MESSAGE_BYTES = 2 * PIECE_BYTES
-"""Pieces are sent once they have this size."""
+"""The size at which the collected pieces are sent as one message."""
 ENTRY_BYTES = 1_000
-"""What a piece or a directory's entry counts towards that size, besides its data."""
+"""The size that a piece or a directory's entry counts towards MESSAGE_BYTES, besides its data."""
 _UNSET = OperationId("")
 
 
@@ -52,7 +55,7 @@ def normalize(path: str) -> str:
 
 
 class Upload:
-    """The upload of some sandboxes. Small ones share a message."""
+    """The upload of some sandboxes from an agent to the masters. Small ones share a message."""
 
     def __init__(self) -> None:
         self.problems: dict[ContainerId, str] = {}
@@ -144,14 +147,16 @@ class Upload:
         return len(head)
 
     def _save_error(self, sandbox: Sandbox, path: str, answer: FileData | FileList) -> Steps[None]:
-        """What nobody could read on the host is no loss, and its readers get the same error as there."""
+        """Handle a path that could not be read. What nobody could read on the host is no loss, and its readers get the
+        same error as there.
+        """
         if answer.problem == "busy":
             self.problems[sandbox.container_id] = answer.error
         elif answer.problem != "removed" and path != STEP_LOG:  # most tasks have no steps
             yield from self._add(sandbox, path, 0, FileList(_UNSET, error=answer.error, problem=answer.problem))
 
     def _note_entry(self, path: str, entry: DirectoryEntry) -> None:
-        """Let the directories above `path` list the way to it."""
+        """Add `path` to the listings of the directories above it."""
         while path:
             path, _, name = path.rpartition("/")
             self._directories.setdefault(path, {}).setdefault(name, replace(entry, name=name))

@@ -1,4 +1,5 @@
-"""The leader's and the agent's parts in workdirs. Neither stores anything: their users repeat what is not answered.
+"""The leader's and the agent's handling of workdirs, the folders that clients upload for their jobs. Neither stores
+anything: their users repeat what is not answered.
 
 - A client sends the archive before it submits the job. Each piece is confirmed once a majority of the masters has it.
 - A job names its workdirs in a label. From time to time the leader tells all masters which workdirs are named.
@@ -39,26 +40,34 @@ if TYPE_CHECKING:
     from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
 
 RESULTS = local("results")
+"""The address of the master's port that stores results and workdirs."""
 DOWNLOADS = local("workdirs")
+"""The address of the agent's port that downloads workdirs."""
 WORKDIRS = AgentId("workdirs")
-"""Takes the place of the agent under which the store files a sandbox."""
+"""The pseudo agent id under which the store files workdirs, as it files a sandbox under its agent."""
 PIECES_PER_MESSAGE = 4
+"""The most pieces of a workdir in one message."""
 COLLECT_US = 300 * SECOND_US
+"""The interval at which the leader tells all masters which workdirs are still needed."""
 QUIET_US = 6 * 3_600 * SECOND_US
-"""A cluster that has used no workdir for this long has released them all, and collects only at this interval."""
+"""The time without any workdir in use after which all are released, and the interval of collections from then on."""
 MAX_LISTED = 10_000
+"""The number of needed workdirs beyond which a collection's list is incomplete."""
 RERUNS_PART = 10
-"""The archives that only reruns may need take at most a tenth of the store."""
+"""The divisor of the store's size that bounds the archives which only reruns may need: they take at most a tenth."""
 INCOMPLETE = "incomplete"
 """A store's answer to the question whether it has a whole workdir."""
 GONE = (
     "the masters no longer have this folder; send it again with --workdir, or apply the job's file again, or spawn the "
     "actor again"
 )
+"""The error for a workdir that the masters no longer have."""
 
 
 class Workdirs:
-    """The leader's part."""
+    """The part of the leader that authorizes uploads and reads of workdirs, and tells the masters which are still
+    needed.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._cluster = term.cluster
@@ -68,7 +77,9 @@ class Workdirs:
         self._used_us = 0
 
     def _team_of(self, principal: str, role: str) -> str:
-        """Empty for the role `*` of operators, and of everybody while there is no access table."""
+        """Return the team under which a workdir is stored. Empty for the role `*` of operators, and of everybody while
+        there is no access table.
+        """
         if role == "*":
             return self._access.team_in_role(principal, role)
         return role.partition("/")[0]
@@ -185,7 +196,9 @@ def workdir_reply(message: ArchiveAnswer) -> OperationResult | WorkdirPiece:
 
 
 class WorkdirRelay:
-    """The agent's part. It stands between the port `workdirs` and the leader, which only the agent knows."""
+    """The part of an agent that relays workdir downloads between the port `workdirs` and the leader, which only the
+    agent knows.
+    """
 
     def __init__(self, agent: Agent) -> None:
         self._registration = agent.registration

@@ -1,1 +1,1 @@
-"""Reads curves from the hosts."""
+"""The client's side of curves: reads tasks' samples of memory and CPU from the hosts."""

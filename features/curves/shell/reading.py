@@ -1,4 +1,4 @@
-"""Reads tasks' curves, from their hosts or from what those have saved on the masters."""
+"""Reads tasks' curves of memory and CPU, from their hosts or from what the hosts have saved on the masters."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 READ_S = 2.0
+"""The time limit for reading all curves."""
 MAX_BYTES = 64 << 10
+"""The most that is read of one curve's file."""
 MIN_DURATION_US = 2_000_000
-"""A shorter task has no curve, so its host is not asked."""
+"""The shortest task whose curve is read. A shorter task has no curve, so its host is not asked."""
 
 
 def choose_drawn(tasks: Sequence[TaskRow]) -> list[TaskRow]:

@@ -15,8 +15,11 @@ from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
 from mesos_actor.runtime.client import Client
 
 POLL_S = 0.2
+"""The shortest interval at which a service's endpoints are polled."""
 POLL_PER_ENDPOINT_S = 0.000_2
-"""A list of more than 1,000 endpoints is polled less often, which bounds a watcher's share of the master's time."""
+"""The polling interval for each endpoint of a service. A list of more than 1,000 endpoints is polled less often, which
+bounds a watcher's share of the master's time.
+"""
 
 
 def poll_interval_s(known: EndpointList) -> float:
@@ -69,13 +72,15 @@ MAX_SERVICES = 10_000
 MAX_REFRESHES = 64
 """Limit on concurrent queries. Names that are not cached may use half."""
 PATIENCE_S = 0.5
-"""After this wait for the master, a query is answered from the previous list."""
+"""How long a DNS query waits for the master before it is answered from the previous list."""
 
 Refresh = Callable[[str, EndpointList], Awaitable[EndpointList]]
 
 
 class EndpointCache:
-    """`refresh` returns a service's list, given the previous one. `report` gets each new error text."""
+    """The DNS server's cache of services' endpoints. `refresh` returns a service's list, given the previous one.
+    `report` gets each new error text.
+    """
 
     def __init__(self, refresh: Refresh, report: Callable[[str], None]) -> None:
         self._refresh = refresh

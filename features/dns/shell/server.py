@@ -25,28 +25,34 @@ from mesos_actor.actors.endpoint_list import Endpoint, EndpointList
 from mesos_actor.protocol.errors import ConfigError, InvalidInput, Unavailable
 
 MIN_UDP_BYTES = 512
+"""The size of a UDP response that every DNS client accepts."""
 MAX_UDP_BYTES = 8_192
+"""The largest DNS response over UDP."""
 MAX_TCP_BYTES = 65_535
+"""The largest DNS response over TCP."""
 MAX_RECORDS = 1_000
 """Limit on the records of one answer."""
 MAX_DOMAIN_CHARS = 200
+"""The longest domain of the zone."""
 _DOMAIN = re.compile(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*\.?", re.IGNORECASE | re.ASCII)
 _SRV_NAME = re.compile(r"(?:_([^.]+)\.)?_([^.]+)\._(tcp|udp)(\..+)?")
 _TARGET_NAME = re.compile(r"([0-9a-f]{8}|[0-9a-f]{32})\.addr")
 
 LookUp = Callable[[str], Awaitable[EndpointList]]
-"""Returns a service's endpoints, whose hosts are IP addresses. Raises Unavailable."""
+"""A function that returns a service's endpoints, whose hosts are IP addresses. Raises Unavailable."""
 
 
 class Records(NamedTuple):
-    """The sections of an answer. Each record is a set of its own, so that truncation keeps the records that fit."""
+    """The sections of a DNS answer. Each record is a set of its own, so that truncation keeps the records that fit."""
 
     answer: Sequence[dns.rrset.RRset] = ()
     additional: Sequence[dns.rrset.RRset] = ()
 
 
 class Zone:
-    """An authoritative zone without recursion. Raises InvalidInput for an invalid `domain`."""
+    """An authoritative DNS zone of the cluster's services, without recursion. Raises InvalidInput for an invalid
+    `domain`.
+    """
 
     def __init__(self, domain: str, ttl_s: int, look_up: LookUp) -> None:
         if len(domain) > MAX_DOMAIN_CHARS or not _DOMAIN.fullmatch(domain):
@@ -126,13 +132,15 @@ class Zone:
 MAX_PENDING = 1_000
 """Limit on unanswered UDP queries; further ones are dropped, and their clients retry."""
 MAX_UNSENT_BYTES = 1 << 20
+"""The size of unsent UDP responses at which further queries are dropped."""
 MAX_CONNECTIONS = 200
-"""A further TCP connection closes the oldest, so idle clients keep nobody out."""
+"""The most open TCP connections. A further TCP connection closes the oldest, so idle clients keep nobody out."""
 MAX_QUERY_BYTES = 1_024
+"""The largest DNS query that is answered."""
 IDLE_S = 10
-"""A TCP client has this long to send a query and to read the response."""
+"""The time that a TCP client has to send a query and to read the response."""
 BIND_ATTEMPTS = 10
-"""For port 0: the free TCP port may be taken for UDP."""
+"""The most attempts to bind port 0, since the free TCP port may be taken for UDP."""
 
 
 class _Server(asyncio.DatagramProtocol):

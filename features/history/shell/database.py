@@ -18,12 +18,15 @@ from mesos_actor.protocol.errors import ConfigError
 T = TypeVar("T")
 
 FILE = "history.db"
+"""The name of the history's SQLite file."""
 MAX_QUERY_S = 20.0
+"""The time after which a query is interrupted."""
 STEPS_PER_CHECK = 2_000_000
 """SQLite's instructions between two checks of a query's deadline; each check needs the interpreter's lock."""
 MAX_WAL_BYTES = 16 << 20
 """The size to which the write-ahead log shrinks after a burst."""
 WRITING = f"PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA journal_size_limit = {MAX_WAL_BYTES}"
+"""The SQL that configures the writing connection."""
 
 
 def check_upgraded(directory: Path) -> None:
@@ -44,8 +47,10 @@ def check_upgraded(directory: Path) -> None:
 
 
 class FileDatabase:
-    """Implements port.Database in `directory`. Nothing is written while its file system has less than `low_bytes()`
-    free (on a small one, a tenth of its size), so that the history cannot take the registry's space."""
+    """The history's SQLite file in `directory` with its threads, as a `port.Database`. Nothing is written while its
+    file system has less than `low_bytes()` free (on a small one, a tenth of its size), so that the history cannot take
+    the registry's space.
+    """
 
     def __init__(self, directory: Path, low_bytes: Callable[[], int], file: str = FILE) -> None:
         self._file = file

@@ -19,11 +19,15 @@ Columns = Mapping[str, type]
 """The name of each field of a row, and its type: str, int or float."""
 
 EPOCH = datetime.fromtimestamp(0, UTC)
+"""The beginning of Unix time."""
 MAX_TIME_US = 250_000_000_000 * 1_000_000
-"""Later times, which only a wrong clock gives, do not fit a datetime."""
+"""The latest time that is exported. Later times, which only a wrong clock gives, do not fit a datetime."""
 DURATIONS = ("elapsed_us",)
+"""The fields in microseconds that are durations, and not points in time."""
 FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
+"""The first characters with which a spreadsheet would read a CSV cell as a formula."""
 ROW_GROUP_ROWS = 20_000
+"""The rows that are collected for one row group of a Parquet file."""
 
 
 def _exported(name: str, kind: type) -> tuple[str, type]:

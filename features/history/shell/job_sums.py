@@ -1,4 +1,4 @@
-"""What the report of a job needs of the job's tasks, summed up in SQL. The answer is a `TaskSums` of bounded size."""
+"""Sums up a job's tasks in SQL, for the job's report. The answer is a `TaskSums` of bounded size."""
 
 from __future__ import annotations
 
@@ -15,8 +15,9 @@ from mesos_actor.protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN, VOLUME_M
 from mesos_actor.protocol.task_state import Reason
 
 MAX_ENDINGS = 1_000
+"""The most kinds of unsuccessful ends in the sums of one job."""
 MAX_ID_CHARS = 2_000_000
-"""The newest unsuccessful tasks are named until their ids have this length together."""
+"""The total length of the ids of the newest unsuccessful tasks that the sums name."""
 
 _DIGITS = "'0123456789'"
 
@@ -34,7 +35,9 @@ INSTANCE = (
     f"(CASE WHEN instr(task_id, ':') THEN {_without_attempt(_MAIN_ID)} || {_SIDECAR} "
     f"ELSE {_without_attempt('task_id')} END)"
 )
-"""As `summary.instance_of`. A function in Python would need the interpreter's lock for every row."""
+"""The SQL expression for a task's instance, which matches `summary.instance_of`. A function in Python would need the
+interpreter's lock for every row.
+"""
 _GROUP = (
     f"(CASE WHEN instr(task_id, ':') THEN substr({_SIDECAR}, 2) "
     f"ELSE rtrim(rtrim({_without_attempt('task_id')}, {_DIGITS}), '.-') END)"

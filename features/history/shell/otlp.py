@@ -23,15 +23,18 @@ from mesos_actor.features.history.shell.spans import spans, trace_id
 from mesos_actor.protocol.messages.history import TaskHistory
 
 MAX_QUEUED_SPANS = 20_000
-"""Beyond it the SDK drops spans, and logs that it did."""
+"""The most spans that wait for their export. Beyond that the SDK drops spans, and logs that it did."""
 EXPORT_DELAY_MS = 1_000
+"""The interval at which queued spans are exported."""
 TIMEOUT_S = 5
+"""The time limit of one export of spans."""
 ATTRIBUTES = (
     *("task_id", "name", "framework_id", "framework_name", "principal", "role", "agent_id"),
     *("state", "reason", "cpus_milli", "mem_bytes", "cpu_time_ms", "memory_peak_bytes", "signal"),
 )
 """The fields that become the attributes `mesos_actor.FIELD` of the root span, if they have a value."""
 GOOD_ENDS = ("FINISHED", "KILLED")
+"""The task states whose spans are not marked as errors."""
 
 
 class _DerivedIds(IdGenerator):
@@ -65,7 +68,9 @@ def http_exporter(endpoint: str, warn: Callable[[str], None]) -> SpanExporter:
 
 
 class TaskTracer:
-    """Turns history rows into spans. Call `export` from one thread only; the SDK sends from a thread of its own."""
+    """An exporter that turns history rows of tasks into OpenTelemetry spans. Call `export` from one thread only; the
+    SDK sends from a thread of its own.
+    """
 
     def __init__(self, exporter: SpanExporter) -> None:
         self._ids = _DerivedIds()

@@ -54,25 +54,35 @@ ACCEPTS: dict[type[Message], Sender] = {
     PullHistory: Sender.KEY_HOLDER,
     PulledHistory: Sender.KEY_HOLDER,
 }
+"""The messages that the port accepts, and who may send each."""
 MASTER = local("master")
+"""The address of the master actor in this process."""
 TICK_US = 1_000_000
+"""The interval of the port's timer, at which it pulls from the other masters."""
 PRUNE_US = 60 * TICK_US
+"""The interval at which old rows are deleted."""
 BUSY_TICKS = 3
+"""The ticks without news or queries after which the port counts as idle."""
 IDLE_TICKS = 10
-"""After BUSY_TICKS without news or questions, the other masters are pulled from only every IDLE_TICKS."""
+"""The ticks between two pulls from the other masters while the port is idle."""
 CATCH_UP_US = 4 * TICK_US
 """How long a query waits for the other masters."""
 MAX_QUEUED_ROWS = 50_000
 """Limit on rows that wait for a write. Further reports are dropped, and their agents repeat them."""
 MAX_PROBLEM_CHARS = 200
+"""The most characters that are reported of a store's error."""
 MAX_EXPORTS = 32
+"""The most export requests that are served at one time."""
 MAX_QUERIES = 1_024
+"""The most open queries of all principals."""
 MAX_QUERIES_PER_PRINCIPAL = 64
-"""Principals take turns, so one with many queries delays another by one query."""
+"""The most open queries of one principal. Principals take turns, so one with many queries delays another by
+one query.
+"""
 
 
 class Database(Protocol):
-    """The database's connections, and the threads on which they are used."""
+    """The interface of the history's database: its connections, and the threads on which they are used."""
 
     def connect(self, reading: bool) -> sqlite3.Connection:
         """Return the connection for queries, or the one for everything else. Called only in `work`."""
@@ -92,7 +102,7 @@ class Database(Protocol):
 
 
 class Retention(NamedTuple):
-    """The limits of a store."""
+    """The limits on the age of rows and on the size of a history store."""
 
     max_age_us: int
     max_bytes: int
@@ -123,7 +133,9 @@ class _Query(Struct, eq=False):
 
 
 class NoHistoryPort(BasePort):
-    """The mailbox of a master that keeps no history. It tells a backup so, to which silence would be a failure."""
+    """The history port of a master that keeps no history. It says so to a backup, which would take silence for a
+    failure.
+    """
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, ExportHistory) and may_send(ACCEPTS, principal, message):
@@ -133,9 +145,10 @@ class NoHistoryPort(BasePort):
 
 
 class HistoryPort:
-    """`members()` returns this master's `host:port`, and those of the others. `make_database` is called at the start.
-    `on_ended`, if given, is called on the writing thread with the tasks whose end an agent has newly reported to this
-    master."""
+    """The master's port that stores, replicates and queries the history. `members()` returns this master's `host:port`,
+    and those of the others. `make_database` is called at the start. `on_ended`, if given, is called on the writing
+    thread with the tasks whose end an agent has newly reported to this master.
+    """
 
     def __init__(
         self,

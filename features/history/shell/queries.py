@@ -29,10 +29,13 @@ from mesos_actor.protocol.messages.history import (
 )
 
 MAX_INTEGER = (1 << 63) - 1
+"""The largest integer that SQLite can hold."""
 MAX_RECENT_ROWS = 20_000
+"""The number of rows in a recent period below which a query is narrowed to those rows."""
 MAX_FILTER_VALUES = 100
 """Limit on the values of one filter. Each row is compared with all roles of a filter."""
 MAX_WORDS = 16
+"""The most words in one search."""
 _IS_LIVE = "(ended_us = 0 AND agent_id IN (SELECT value FROM json_each(:agents)))"
 _LAST_US = f"(CASE WHEN {_IS_LIVE} THEN max(:now_us, seen_us) ELSE seen_us END)"
 _ELAPSED_US = f"max(0, {_LAST_US} - launched_us)"
@@ -56,6 +59,7 @@ TASK_SUMS = {
     "used_cpu_hours": f"total(cpu_time_ms) / {_HOUR_MS}",
     "used_gpu_hours": f"total(gpu_time_ms) / {_HOUR_MS}",
 }
+"""The SQL expression of each sum over a group of tasks, by its name."""
 USAGE_SUMS = {
     "tasks": "CAST(total(tasks) AS INTEGER)",
     "failed": "CAST(total(failed) AS INTEGER)",
@@ -65,6 +69,7 @@ USAGE_SUMS = {
     "used_cpu_hours": f"total(cpu_time_ms) / {_HOUR_MS}",
     "used_gpu_hours": f"total(gpu_time_ms) / {_HOUR_MS}",
 }
+"""The SQL expression of each sum over a group of usage rows, by its name."""
 
 
 def _calendar(seconds: str) -> dict[str, str]:
@@ -89,6 +94,7 @@ PERIODS = {
     "frameworks": "(ended_us = 0 OR ended_us >= :since_us) AND coalesce(nullif(submitted_us, 0), ended_us) < :until_us",
     "usage": f"day >= :since_us / {DAY_US} AND day <= (:until_us - 1) / {DAY_US}",
 }
+"""For each table, the SQL condition that a row lies in the query's period."""
 
 
 def answer(db: sqlite3.Connection, request: ReadHistory, now_us: int) -> tuple[tuple[str, ...], str]:

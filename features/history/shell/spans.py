@@ -19,7 +19,7 @@ STEPS = {
 
 
 class Span(NamedTuple):
-    """One step. Times are microseconds since 1970, on the agent's clock."""
+    """One step of a task's life, as a span of its trace. Times are microseconds since 1970, on the agent's clock."""
 
     name: str
     start_us: int

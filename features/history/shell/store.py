@@ -25,17 +25,18 @@ from mesos_actor.protocol.messages.history import (
 )
 
 PAGE_ROWS = 1_000
-"""Rows of one table in one answer to another master."""
+"""The most rows of one table in one answer to another master."""
 PRUNE_ROWS = 5_000
-"""Rows of one table that one transaction deletes."""
+"""The most rows of one table that one transaction deletes."""
 PAGE_BYTES = 4 << 20
-"""Of the ended jobs' records in one answer to another master."""
+"""The size limit of the ended jobs' records in one answer to another master."""
 
 
 class Table:
-    """A table with one column for each field of `row`, of which the first `key_fields` identify a row. A row replaces
-    the stored one if the condition `newer` holds. The columns `largest` keep their largest value instead, as all do
-    without a condition."""
+    """A table of the history's database, with one column for each field of `row`, of which the first `key_fields`
+    identify a row. A row replaces the stored one if the condition `newer` holds. The columns `largest` keep their
+    largest value instead, as all do without a condition.
+    """
 
     def __init__(
         self, name: str, row: type[Value], key_fields: int, age: str, newer: str = "", largest: Sequence[str] = ()
@@ -92,7 +93,9 @@ def _from_json(at: int, kind: object) -> str:
 TASKS = Table(
     "tasks", TaskHistory, 2, "launched_us", "(excluded.ended_us > 0, excluded.seen_us) > (ended_us > 0, seen_us)"
 )
+"""The table with one row for each task."""
 USAGE = Table("usage", UsageHistory, 4, "day")
+"""The table of daily usage counters."""
 FRAMEWORKS = Table(
     "frameworks",
     FrameworkHistory,
@@ -102,20 +105,23 @@ FRAMEWORKS = Table(
     newer="(excluded.ended_us, length(excluded.record), excluded.principal) > (ended_us, length(record), principal)",
     largest=("submitted_us",),
 )
+"""The table with one row for each framework."""
 HORIZONS = Table("horizons", Horizon, 1, "name")
+"""The table with the latest end and the highest number among the jobs that were deleted."""
 TABLES = (TASKS, USAGE, FRAMEWORKS, HORIZONS)
-"""In the order of the fields of HistoryRows."""
+"""All tables of the history, in the order of the fields of HistoryRows."""
 
 JOB_NUMBER = "CAST(substr(framework_id, instr(framework_id, '-') + 1) AS INTEGER)"
-"""As `ids.id_number`."""
+"""The SQL expression for a job's number, which matches `ids.id_number`."""
 JOB_STATE = (
     "(CASE WHEN outcome = 'finished' THEN 0 WHEN outcome GLOB 'skipped: *' THEN 3 "
     "WHEN outcome IN ('', 'removed') OR outcome GLOB 'cancelled*' THEN 2 ELSE 1 END)"
 )
-"""The position of `state_of_outcome` in ENDED_JOB_STATES."""
+"""The SQL expression for an ended job's state: the position of `state_of_outcome` in ENDED_JOB_STATES."""
 TOP_ROLE = "substr(role, 1, instr(replace(role, ' ', '/') || '/', '/') - 1)"
-"""Of a job's first role."""
+"""The SQL expression for the top-level role of a job's first role."""
 IS_LISTED = "cron_id = ''"
+"""The SQL condition for a job that is listed by itself, because it is no run of a cron job."""
 INDEXES = {
     "tasks_by_framework": "tasks (framework_id, launched_us)",
     "tasks_by_id": "tasks (task_id, launched_us)",
@@ -131,27 +137,30 @@ INDEXES = {
     "frameworks_by_owner": f"frameworks (principal, {JOB_STATE}, ended_us) WHERE {IS_LISTED}",
     "frameworks_by_role": f"frameworks ({TOP_ROLE}, {JOB_STATE}, ended_us) WHERE {IS_LISTED}",
 }
+"""The definition of each index of the database, by its name."""
 
 EXPIRED = {
     TASKS: "launched_us < :before_us AND seen_us < :before_us",
     FRAMEWORKS: "max(submitted_us, ended_us) < :before_us",
     USAGE: f"day < :before_us / {DAY_US}",
 }
-"""The condition of rows that are too old."""
+"""For each table, the SQL condition of rows that are too old."""
 ENDS = {TASKS: "ended_us", FRAMEWORKS: FRAMEWORKS.age}
 """The indexed expression of an ended row's end."""
 _WEIGHTS = {TASKS: "1", FRAMEWORKS: "1 + length(record) / 500"}
 
 
 class ReplicationCursor(NamedTuple):
-    """How far this store has pulled from another master's store."""
+    """The position up to which this history store has pulled from another master's store."""
 
     store: str = ""
     position: int = 0
 
 
 class HistoryStore:
-    """One master's copy. All methods block, raise sqlite3.Error, and must be called one at a time."""
+    """One master's copy of the history, in SQLite. All methods block, raise sqlite3.Error, and must be called one at a
+    time.
+    """
 
     def __init__(self, connection: sqlite3.Connection, new_id: str, now_us: int) -> None:
         """Create what is missing in a database in autocommit mode. An empty one gets the id `new_id`."""

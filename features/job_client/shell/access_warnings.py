@@ -17,6 +17,7 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 
 OFF = "the access table is not enforced: every client may use any role and Unix user, and see every task"
+"""The warning that the access table is not enforced."""
 UNENFORCED = {
     "root": "not run by root, so all teams have one Unix user",
     "cgroups": "no cgroups, so a task can take all memory and processors; see `start --check` there",
@@ -30,10 +31,13 @@ UNENFORCED = {
 }
 """Name in AgentInfo.unenforced -> the consequence, and the fix."""
 ON_HOST_NETWORK = "tasks share the host's network, with its loopback and its ports; set --network bridge"
+"""The warning about tasks that share the host's network."""
 WITHOUT_SEGMENT = "all teams reach the tasks' published ports; set --segment NUMBER, or --segment open if they should"
+"""The warning about published ports that all teams can reach."""
 SHARED_USER = "tasks may run as root, as the agent or as another team's user; give each team its own with --users"
+"""The warning about tasks that may run as a Unix user which is not their team's own."""
 MAX_NAMES = 10
-"""Hosts or principals that one warning names; the others are counted."""
+"""The most hosts or principals that one warning names; the others are counted."""
 
 
 def warn_of_agents(cluster: Connection, table: AccessTable) -> None:

@@ -1,4 +1,5 @@
-"""The one list of steps between a job as its user wrote it and the job that runs. (Nomad: job hooks)
+"""Admission of a job: the one list of steps that check and complete a job between its user's definition and its start.
+(Nomad: job hooks)
 
 `run`, `submit`, `apply` and the Python classes all call `admit`. A step asks the cluster only if the job needs it. A
 short command's time is that of its imports, so the code of such a step is imported only then, too.
@@ -33,7 +34,9 @@ Table = dict[str, Any]
 
 
 class Admitted(NamedTuple):
-    """A job's keys as the cluster is to get them, and the labels that say where its code and variables are from."""
+    """An admitted job: its keys as the cluster is to get them, and the labels that say where its code and variables are
+    from.
+    """
 
     data: Table
     labels: dict[str, str]

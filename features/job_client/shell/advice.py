@@ -1,4 +1,6 @@
-"""Tells the user at once what will keep a job from running: a task that no host can hold, a file that was not sent."""
+"""Warns the user at submission of what will keep a job from running: a task that no host can hold, a file that was not
+sent.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +20,13 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 
 MAX_ASKED = 20
-"""Groups of a batch that are compared with the hosts."""
+"""The most groups of a batch that are compared with the hosts."""
 MAX_SHOWN = 5
-"""Instances of each group that a dry run prints."""
+"""The most instances of each group that a dry run prints."""
 MAX_WORDS = 20
-"""Words of a command that are looked up as files."""
+"""The most words of a command that are looked up as files."""
 MAX_HEAD_BYTES = 16 << 10
+"""How much of a script's beginning is searched for `#SBATCH` lines."""
 _IS_INTERPRETER = re.compile(
     r"(.*/)?((ba|da|k|z|t?c)?sh|python[\d.]*|perl|Rscript|julia|env|exec|source|\.)|-.*"
 ).fullmatch

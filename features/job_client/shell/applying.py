@@ -1,4 +1,6 @@
-"""Applies a file of any kind, by handing it to the code of that kind."""
+"""The command `apply` for a file of any kind: hands the file to the code for batches, services, cron jobs, pools or
+teams.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class UnsupportedOption(NamedTuple):
-    """An option that means nothing for one kind of file."""
+    """An option of `apply` that means nothing for one kind of file."""
 
     kind: FileKind
     parameter: str
@@ -43,6 +45,7 @@ UNSUPPORTED_OPTIONS = (
         if kind is not FileKind.TEAMS
     ),
 )
+"""The options that `apply` refuses for each kind of file, with advice."""
 
 
 def read_source(path: Path) -> JobFile:

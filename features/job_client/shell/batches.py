@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 REQUEST_LABEL = "mesos-actor/request"
-"""A random text, by which the submitter of a rerun tells that rerun from a simultaneous one."""
+"""The label with a random token, by which the submitter of a rerun distinguishes that rerun from a simultaneous one."""
 
 
 class Draft(NamedTuple):
@@ -45,7 +45,7 @@ class Draft(NamedTuple):
     """What the user has written, without the contents of local files."""
     by_options: bool = False
     spec: BatchSpec | None = None
-    """Set if `data` was checked already."""
+    """The validated form of `data`, if that was checked already."""
     predecessor: str = ""
     """The batch that it runs again."""
     leftovers: Sequence[Leftover] = ()
@@ -58,7 +58,9 @@ class Draft(NamedTuple):
 
 
 class Conditions(NamedTuple):
-    """What a user may add to any draft: when it starts, who owns it, and who is told of its end."""
+    """The options that a user may add to any batch: when it starts, which job owns it, and who is notified of
+    its end.
+    """
 
     after: Sequence[str] = ()
     """Jobs' names or numbers, each with an optional `:failed` or `:ended`."""

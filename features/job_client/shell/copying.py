@@ -45,11 +45,13 @@ from mesos_actor.runtime.progress import Activity, activity, tell
 from mesos_actor.runtime.read_ahead import find_read_ahead
 
 LOGS = (*STREAMS, STEP_LOG)
-"""These files may have gaps, after a rotation or among saved results, so a listing does not tell their size."""
+"""The log files of a sandbox. They may have gaps, after a rotation or among saved results, so a listing does not give
+their size.
+"""
 MAX_ROUNDS = 4
 """How often a file that keeps changing is tried."""
 RATE_S = 10
-"""The rate that is shown is that of so many seconds."""
+"""The period over which the displayed rate of a copy is averaged."""
 
 
 def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bool) -> AsyncIterator[bytes]:
@@ -125,7 +127,9 @@ async def _copy_streams(sandbox: SandboxClient, paths: Sequence[str], partial: P
 
 
 class Progress:
-    """Writes a copy's share, rate and remaining time into the progress line."""
+    """A progress display for a file copy, which writes the share, the rate and the remaining time into the progress
+    line.
+    """
 
     def __init__(self, shown: Activity, name: str) -> None:
         self._shown = shown

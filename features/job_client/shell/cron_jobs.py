@@ -1,4 +1,4 @@
-"""Creates or changes the cron job of a file."""
+"""Creates or changes the cron job that a job file describes."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def read_definition(cluster: Connection, job: JobRow) -> bytes:
 
 
 def _last_spec(submission: Submission, kept: Mapping[str, bytes]) -> Any:
-    """The submission of a service or a cron job has only its first version."""
+    """Return the last applied spec. The submission of a service or a cron job has only its first version."""
     if submission.kind == "service":
         return msgspec.to_builtins(ServiceInstances(service_spec(submission.spec), kept).spec)
     return msgspec.json.decode(kept[SPEC_KEY]) if SPEC_KEY in kept else submission.spec

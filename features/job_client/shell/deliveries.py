@@ -14,12 +14,17 @@ from pathlib import Path
 from mesos_actor.features.job_client.shell.partial_copies import short_digest
 
 MAX_JOBS = 2_000
+"""The most jobs whose delivered files are remembered. At this limit, the older half is forgotten."""
 MAX_HASHED_BYTES = 1 << 20
-"""A larger file is known as in git's index: by its inode, its size, and the exact time of its last change."""
+"""The largest file that is recognized by its hash. A larger file is known as in git's index: by its inode, its size,
+and the exact time of its last change.
+"""
 
 
 class Deliveries:
-    """The delivered files of the job with this id. An `origin` names one file of one task."""
+    """A local cache of which output files of one job were delivered to this host. An `origin` names one file of one
+    task.
+    """
 
     def __init__(self, framework_id: str) -> None:
         caches = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")  # noqa: PTH111 - never raises

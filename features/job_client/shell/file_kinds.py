@@ -1,4 +1,4 @@
-"""Tells from its keys whether a file describes a service, a batch, a cron job, a pool or the teams."""
+"""Detects from a file's keys whether it describes a service, a batch, a cron job, a pool or the teams."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mesos_actor.protocol.errors import InvalidInput
 
 
 class FileKind(enum.Enum):
-    """What a file describes. The value is its name in messages."""
+    """The kinds of file that `apply` takes. The value is its name in messages."""
 
     SERVICE = "service"
     BATCH = "batch"
@@ -28,9 +28,11 @@ FILE_KIND_BY_KEY = {
     "container": FileKind.SERVICE,
     "service": FileKind.SERVICE,
 }
-"""Every valid file has one of these keys at its top."""
+"""The kind of file that each top-level key indicates. Every valid file has one of these keys at its top."""
 PART_OF = {"task": "schedule", "service": "task"}
-"""A key tells nothing beside the key named here: a cron job has tasks, and a batch may have services as its workers."""
+"""For a top-level key, the other key beside which it does not indicate the file's kind: a cron job has tasks, and a
+batch may have services as its workers.
+"""
 
 
 def kind_of_file(written: Any) -> FileKind:

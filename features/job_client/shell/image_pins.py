@@ -33,17 +33,21 @@ if TYPE_CHECKING:
     from mesos_actor.features.jobs.specs.services import ServiceSpec
 
 POLL_S = 0.05
+"""The interval at which the leader is polled for an image's digest."""
 MAX_REMEMBERED = 10_000
-"""A program that names more tags than this looks them up anew."""
+"""The most image tags whose digests are cached. A program that names more looks them up anew."""
 MAX_OPEN_LOOKUPS = 8
-"""Of one job. Each polls the leader, so the program's other threads wait here."""
+"""The most concurrent image lookups of one job. Each polls the leader, so the program's other threads wait here."""
 SHORT_DIGEST_CHARS = len("sha256:") + 12
+"""The length of an image's digest in messages."""
 
 Table = dict[str, Any]
 
 
 class ImagePins:
-    """The images of one job. `read_current` returns the definition that the job has now, if it exists."""
+    """A resolver that pins the image tags of one job to their digests. `read_current` returns the definition that the
+    job has now, if it exists.
+    """
 
     def __init__(self, cluster: Connection, role: str, read_current: Callable[[], object] = lambda: {}) -> None:
         self._cluster = cluster

@@ -1,4 +1,6 @@
-"""`Jobs` and `Job`: submit work that outlives the program, and come back to it. See docs/work/sweeps.md."""
+"""The Python classes `Jobs` and `Job`, which submit work that outlives the program, and find it again later. See
+docs/work/sweeps.md.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +42,8 @@ from mesos_actor.runtime.connection import Connection
 
 
 class Jobs:
-    """The jobs of a cluster. They go on when this program ends, and any later program can find them.
+    """A client that submits and finds the jobs of a cluster. Jobs go on when this program ends, and any later program
+    can find them.
 
     Each call blocks, and makes its own connection, so there is nothing to close. What the commands print as notices
     becomes warnings of the logger `mesos_actor`. Any call raises `Unavailable` if no master answers.
@@ -172,7 +175,7 @@ class Jobs:
 
 
 class Job:
-    """A job with all its reruns, as `Jobs` returns it. A notebook shows its report.
+    """A handle to a job with all its reruns, as `Jobs` returns it. A notebook shows its report.
 
     For a cron job, every method but `cancel` is about its latest run.
 

@@ -21,8 +21,9 @@ from mesos_actor.protocol.resources.text import shown
 
 
 class JobFile:
-    """The file at `path`, whose content is `raw` if that was read already. `-` is standard input. Raises InvalidInput
-    if it cannot be parsed."""
+    """A parsed TOML or JSON job file, which can locate errors by line. `raw` is the content of `path` if that was read
+    already; `-` is standard input. Raises InvalidInput if the file cannot be parsed.
+    """
 
     def __init__(self, path: Path, raw: bytes = b"") -> None:
         self.path = path
@@ -86,8 +87,9 @@ class JobFile:
             raise InvalidInput(f"{self.name}:{self._line(path)}: {text.removeprefix(': ')}") from None
 
     def _line(self, path: list[Any]) -> int:
-        """Return the line of the last key of `path`. Parsers tell no lines, so this appends the line's number to all
-        that looks like the key, parses again, and sees which of them is in the key's table."""
+        """Return the line of the last key of `path`. Parsers report no lines, so this appends the line's number to all
+        that looks like the key, parses again, and sees which of them is in the key's table.
+        """
         value = reduce(getitem, path, self.written)
         if path and isinstance(path[-1], int) and isinstance(value, dict) and value:
             path = [*path, next(iter(value))]

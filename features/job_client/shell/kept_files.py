@@ -1,4 +1,4 @@
-"""Asks the hosts of ended tasks until when the tasks' files are kept, and which files are gone."""
+"""Asks the hosts of ended tasks how long they keep the tasks' files, and which files are gone."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ async def _ask_hosts(
 
 
 def _chunks(tasks: Sequence[LocatedTask]) -> Iterator[tuple[FrameworkId, tuple[ContainerId, ...]]]:
-    """One request is about one attempt of a job."""
+    """Split the tasks into requests, each of which is about one attempt of a job."""
     for framework_id in dict.fromkeys(task["framework_id"] for task in tasks):
         containers = tuple(task["container_id"] for task in tasks if task["framework_id"] == framework_id)
         for first in range(0, len(containers), MAX_FEW):

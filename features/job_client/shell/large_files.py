@@ -1,4 +1,4 @@
-"""Sends the large files among a job's `uris` to the masters, in the way of a workdir."""
+"""Uploads the large files among a job's `uris` to the masters, which store them as they store a workdir."""
 
 from __future__ import annotations
 

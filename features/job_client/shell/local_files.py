@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     import tarfile
 
 MAX_INLINE_BYTES = 256 << 10
+"""The largest local file that becomes a part of the task."""
 _BUNDLE_NAME = re.compile(r"(requirements|pylock)\.[0-9a-f]{8}\.(txt|toml)")
 """The file that `_carried_packages` makes."""
 
@@ -278,7 +279,7 @@ def pack_local_file(path: str, target: IO[bytes], max_bytes: int) -> None:
 
 
 class TooLarge(InvalidInput):
-    """A local file cannot be sent in the way that was tried."""
+    """The error for a local file that exceeds the size limit of the way in which it was to be sent."""
 
     def __init__(self, path: str, max_bytes: int, mostly: str = "") -> None:
         super().__init__(
@@ -358,6 +359,7 @@ class _Archive(io.RawIOBase):
 
 
 MAX_SPEC_BYTES = 16 * 1024 * 1024
+"""The largest spec or job file."""
 
 
 def read_file(file: Path) -> bytes:

@@ -35,21 +35,26 @@ if TYPE_CHECKING:
 
 
 MAX_FOLLOWED = 100
-"""Tasks that are followed at once. Further ones wait for their turn."""
+"""The most tasks whose logs are followed at once. Further ones wait for their turn."""
 MAX_REMEMBERED_FILES = 10_000
-"""For so many files it is known how far they were read, and so many are tried again if their hosts return."""
+"""The most log files whose read positions are remembered, and the most that are tried again if their hosts return."""
 MAX_LINE_BYTES = 64 << 10
-"""A longer line is broken, so that a task without newlines cannot fill the memory."""
+"""The longest line of a log that is passed on whole. A longer line is broken, so that a task without newlines cannot
+fill the memory.
+"""
 LOOK_AGAIN_S = 0.5
+"""The interval at which a job whose logs are followed is polled for new tasks."""
 
 
 def _key_of(task: TaskRow) -> tuple[str, str]:
-    """A rerun uses the ids of the tasks before it again."""
+    """Return a key that is unique across reruns. A rerun uses the ids of the tasks before it again."""
     return task["framework_id"], task["task_id"]
 
 
 def _sandbox_of(task: TaskRow) -> tuple[str, str]:
-    """The tasks of one executor, such as the calls of a worker, share a sandbox and thus their output."""
+    """Return the key of a task's sandbox. The tasks of one executor, such as the calls of a worker, share a sandbox and
+    thus their output.
+    """
     return task["agent_id"], task["container_id"]
 
 
@@ -60,8 +65,9 @@ class _UnreadFile(NamedTuple):
 
 
 class LogReader:
-    """Reads the files `paths` in the target's sandboxes, and passes each piece to `on_data` after its path. With
-    several tasks, each line begins with its task's id, or for calls with their worker's."""
+    """A reader of a job's logs, which reads the files `paths` in the target's sandboxes, and passes each piece to
+    `on_data` after its path. With several tasks, each line begins with its task's id, or for calls with their worker's.
+    """
 
     def __init__(
         self,
@@ -100,7 +106,9 @@ class LogReader:
         return [task for task in started if is_failure(task["state"], task["reason"], task["message"])]
 
     def _tell_of_earlier_attempts(self, latest: Sequence[TaskRow]) -> None:
-        """The first attempt of a batch's instance has the instance's own name, and later ones have a further number."""
+        """Notify the user if earlier attempts have output that is not shown. The first attempt of a batch's instance
+        has the instance's own name, and later ones have a further number.
+        """
         target = self._target
         is_one_task = target.part != instance_of(target.part)
         later = [task["task_id"] for task in latest if task["task_id"] != instance_of(task["task_id"])]
@@ -263,7 +271,7 @@ class LogReader:
                 self._offsets_bytes.popitem(last=False)
 
     def _is_printed_for_another(self, sandbox: SandboxClient, path: str) -> bool:
-        """All tasks of a Slurm array may write to one file."""
+        """Whether this file is already printed for another task. All tasks of a Slurm array may write to one file."""
         direct = sandbox.direct.get(path)
         if direct is None:
             return False

@@ -1,4 +1,4 @@
-"""Gives uv the package index that pip would use. uv reads none of pip's settings by itself.
+"""Translates pip's settings into the package index that uv is to use. uv reads none of pip's settings by itself.
 
 An index's address may hold a password. So the settings are read with the rights of whoever installs, and reach uv in
 variables: a command line is visible to all users. The scripts load this file alone, so it imports nothing of ours.
@@ -25,7 +25,7 @@ _OWN_INDEX = re.compile(r"(?m)^\s*(-i|--index-url|--no-index|index-url\s*=|no-in
 
 
 class Mirror(NamedTuple):
-    """How to call a command of uv that looks for packages."""
+    """The environment and the options that make a uv command use the configured package index."""
 
     env: dict[str, str]
     options: list[str]
@@ -33,8 +33,9 @@ class Mirror(NamedTuple):
 
 
 def find_mirror(request: str = "") -> Mirror:
-    """Translate pip's settings. An index wins that uv's own settings name, or `request`, which is the text of a
-    requirements file or a pyproject.toml. Raises OSError."""
+    """Translate pip's settings for uv. An index has precedence if uv's own settings name it, or `request`, which is the
+    text of a requirements file or a pyproject.toml. Raises OSError.
+    """
     pip = read_pip_settings()
     env = {variable: " ".join(pip[key].split()) for variable, key in _CONNECTION_VARIABLES.items() if key in pip}
     uv_files = [folder / "uv/uv.toml" for folder in (*_site_folders(), Path("/etc"), _user_folder())]
@@ -81,7 +82,7 @@ def hide_passwords(text: str) -> str:
 
 
 def _existing(places: str) -> list[str]:
-    """pip passes over a folder that is missing, while uv fails."""
+    """Return the URLs, and the folders that exist. pip passes over a folder that is missing, while uv fails."""
     return [
         place if "://" in place else str(Path(place).absolute())
         for place in places.split()

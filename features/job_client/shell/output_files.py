@@ -87,10 +87,11 @@ BATCH_FILE = "batch"
 """The file in a marker that holds the batch's id and, in a second line, the items that are too many for a label. Tasks
 copy its mode, which is that of the submitter's new files."""
 FORGOTTEN = "its task has finished, but the cluster no longer has that task or its files, as after a restore"
+"""The reason for a missing output file whose finished task the cluster no longer has."""
 
 
 class AttemptOutput(NamedTuple):
-    """What one attempt has for the file `name` below `directory`: its `streams`, or the sandbox's `source`."""
+    """One attempt's part of the output file `name` below `directory`: its `streams`, or the sandbox's `source`."""
 
     task: LocatedTask
     directory: str
@@ -106,7 +107,7 @@ class AttemptOutput(NamedTuple):
 
     @property
     def origin(self) -> str:
-        """Tells this part from those of all other tasks."""
+        """A text that distinguishes this part from those of all other tasks."""
         return f"{self.task['framework_id']} {self.receipt}"
 
     def sources(self) -> tuple[LocatedTask, Sequence[str]]:
@@ -410,7 +411,7 @@ class _Fetcher:
         self._undelivered: set[str] = set()
 
     async def fetch(self) -> bool:
-        """Returns False, after a notice, if the attempt has ended and files are missing."""
+        """Fetch the missing files. Returns False, after a notice, if the attempt has ended and files are missing."""
         files = self._files
         self._check_forgotten()
         targets = files.by_path(files.parts)
@@ -445,7 +446,9 @@ class _Fetcher:
             self._add_problem(last, error)
 
     def _needs_nothing(self, part: AttemptOutput) -> bool:
-        """While the batch runs, this is asked again and again, so what was delivered is examined only at the end."""
+        """Whether the part need not be fetched. While the batch runs, this is asked again and again, so what was
+        delivered is examined only at the end.
+        """
         files = self._files
         if self._has_ended:
             return files.is_here(part)
@@ -523,7 +526,9 @@ class _Fetcher:
             self._replaced.append(f"{path}, which is kept as {name}{loss}")
 
     async def _fetch_copy(self, path: Path, part: AttemptOutput, output_dir: Path) -> None:
-        """The job's owner has chosen the names, so no file is replaced unless it is this job's own."""
+        """Fetch a part into `output_dir`. The job's owner has chosen the names, so no file is replaced unless it is
+        this job's own.
+        """
         _check_names(path, output_dir)
         if os.path.lexists(path) and _incomplete_origin(path) != part.origin:
             if not self._has_ended or await self._has_content(path, part, output_dir):

@@ -28,13 +28,16 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import JobRow
 
 MARKER = re.compile(re.escape(PREFIX) + "[0-9a-z-]{1,64}")
-"""No fetched folder has such a name, so a task cannot deliver the marker that its job's label names."""
+"""The pattern of a marker directory's name. No fetched folder has such a name, so a task cannot deliver the marker that
+its job's label names.
+"""
 MAX_LABEL_ITEMS_BYTES = 4_096
+"""The largest size of the items of `each` that a batch's label holds. Larger items are stored in the markers."""
 Items = dict[str, tuple[str, ...]]
 
 
 class GroupOutput(NamedTuple):
-    """The patterns of a group's standard output and error."""
+    """The file name patterns of the standard output and error of a batch's group."""
 
     stdout: str
     stderr: str
@@ -43,14 +46,14 @@ class GroupOutput(NamedTuple):
 
 
 class OutputPlan(msgspec.Struct, frozen=True):
-    """Which files a batch writes."""
+    """The name patterns of all output files that a batch writes."""
 
     marker: str
     groups: dict[str, GroupOutput]
     fetched: dict[str, list[tuple[str, str]]] = {}
     """Group -> its `TaskSpec.fetched_files`."""
     items: Items | None = {}
-    """Of the groups whose patterns need them; None if only the markers have them."""
+    """The items of the groups whose patterns need them; None if only the markers have them."""
 
     def patterns(self) -> set[str]:
         """Return the patterns of all files on the submitting host."""
@@ -85,7 +88,7 @@ def make_plan(spec: BatchSpec) -> OutputPlan:
 
 
 def plan_of(batch: JobRow) -> OutputPlan:
-    """Raises InvalidInput for a label that `submit` has not written."""
+    """Return the output plan in a batch's label. Raises InvalidInput for a label that `submit` has not written."""
     with contextlib.suppress(msgspec.DecodeError, RecursionError):
         plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=OutputPlan)
         patterns = plan.patterns() | {f"/{source}" for pairs in plan.fetched.values() for source, _ in pairs}
@@ -98,6 +101,8 @@ def plan_of(batch: JobRow) -> OutputPlan:
 
 
 class TaskPlace(NamedTuple):
+    """The group, instance and attempt that the id of a batch's task names."""
+
     group: str
     instance: int
     attempt: int

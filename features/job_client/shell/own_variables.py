@@ -17,7 +17,7 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 
 ALL = ""
-"""Stands for `--env-all` among the names."""
+"""The name that stands for `--env-all` in a list of variables."""
 
 _OF_THE_TASK = re.compile(
     rf"""MESOS_.* | SLURM_.* | .*_VISIBLE_DEVICES | ZE_AFFINITY_MASK | GPU_DEVICE_ORDINAL | {OF_THREADS}

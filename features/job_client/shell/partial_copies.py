@@ -1,4 +1,4 @@
-"""The local side of a copy: files that get their names only when complete, and the journal for going on later.
+"""The local side of a resumable file copy: files that get their names only when complete, and the journal for resuming.
 
 An interrupted copy leaves two hidden files: `.mesos-actor-KEY.part`, and a journal that says which version of which
 source that file and each finished one came from. The journal holds only digests, never a path to act on.
@@ -23,7 +23,9 @@ from mesos_actor.protocol.messages.containers import FileData, ReadFile
 from mesos_actor.runtime.read_ahead import WholeFile
 
 PREFIX = ".mesos-actor-"
+"""The reserved prefix of the hidden files that a copy makes."""
 PACK_IT = "to get it all the same, let the task pack it with tar"
+"""The advice for a file from the cluster whose name is refused."""
 _BESIDE_HEAD = ("refs", "commondir")
 _FLAGS = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
 
@@ -41,7 +43,9 @@ def _describe(path: Path) -> os.stat_result | None:
 
 
 def _is_own(about: os.stat_result | None) -> bool:
-    """The names can be guessed, so in a folder such as /tmp another user may have made the file."""
+    """Whether this is a regular file of this user, with no other link. The names can be guessed, so in a folder such as
+    /tmp another user may have made the file.
+    """
     return about is not None and stat.S_ISREG(about.st_mode) and (about.st_uid, about.st_nlink) == (os.geteuid(), 1)
 
 
@@ -58,7 +62,9 @@ def name_error(target: Path, siblings: Collection[str] = ()) -> str | None:
 
 
 def _completes_repository(folder: Path, name: str, siblings: Collection[str]) -> bool:
-    """Git takes any folder for a repository that has HEAD beside one of `_BESIDE_HEAD`."""
+    """Whether this name would turn the folder into a git repository. Git takes any folder for a repository that has
+    HEAD beside one of `_BESIDE_HEAD`.
+    """
     if name == "head":
         return any(other in siblings or os.path.lexists(folder / other) for other in _BESIDE_HEAD)
     return name in _BESIDE_HEAD and os.path.lexists(folder / "HEAD")
@@ -123,7 +129,9 @@ def incomplete_origin(target: Path) -> str:
 
 
 class Journal:
-    """What the copies to one target have achieved. Without `open` it keeps nothing. The methods raise OSError."""
+    """The journal of the file copies to one target, from which an interrupted copy resumes. Without `open` it keeps
+    nothing. The methods raise OSError.
+    """
 
     def __init__(self) -> None:
         self._name = os.urandom(12).hex()
@@ -218,8 +226,10 @@ def write_whole(target: Path, file: WholeFile) -> None:
 
 
 class PartialFile:
-    """The future content of `target`. `origin` names the source and its version, and `kept_bytes` is 0 or what the
-    journal has said. End with `finish`, `discard` or `interrupt`. Raises OSError."""
+    """A hidden file that receives a copy, and replaces `target` once it is complete. `origin` names the source and its
+    version, and `kept_bytes` is 0 or what the journal has said. End with `finish`, `discard` or `interrupt`. Raises
+    OSError.
+    """
 
     def __init__(self, journal: Journal, target: Path, mode: int, origin: str, kept_bytes: int = 0) -> None:
         self.size_bytes = kept_bytes

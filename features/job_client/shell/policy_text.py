@@ -1,4 +1,4 @@
-"""Quotas, weights and time limits, as operators write them in options and in the file of teams."""
+"""Parses and formats quotas, weights and time limits, as operators write them in options and in the file of teams."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Admits the work of the Python classes that run it themselves: `Commands`, `ClusterExecutor` and `Cluster`."""
+"""Job admission for the Python classes that run their own schedulers: `Commands`, `ClusterExecutor` and `Cluster`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ TIMEOUT_S = 30.0
 
 
 class ProgramJob:
-    """The job of one Python object. The task's keys among its `options` are the defaults of all its tasks.
+    """The admitted job of one Python object, such as a `Commands` or a `ClusterExecutor`. The task's keys among its
+    `options` are the defaults of all its tasks.
 
     The constructor reads and sends the local files, and pins the image. It raises InvalidInput, and Unavailable if one
     of those steps gets no answer. Notices become warnings in `log`.

@@ -1,4 +1,4 @@
-"""Brings requirements files to the host where uv reads them.
+"""Packs Python requirements and lock files for the task's host, where uv installs from them.
 
 Only what depends on the user's machine is handled here: the files that a file includes travel with it, and folders of
 wheels get absolute paths. All files form one text, a **bundle**, in which a comment begins each included file.
@@ -24,9 +24,13 @@ from mesos_actor.features.job_client.shell.mirrors import find_mirror, hide_pass
 from mesos_actor.protocol.errors import InvalidInput
 
 PYLOCK = "# pylock.toml\n"
+"""The first line that marks a text of requirements as a pylock.toml."""
 MAX_FILES = 100
+"""The most requirements files in one bundle."""
 OURS = re.compile(r"(?i)mesos[-_.]+actor(?![\w.-])")
-"""Workers get mesos-actor from their agent: whatever has that name in an index may be somebody else's."""
+"""The pattern of a requirement that names mesos-actor. Workers get mesos-actor from their agent: whatever has that name
+in an index may be somebody else's.
+"""
 _NEXT_FILE = "\n# mesos-actor: next file\n"
 _LOCAL_PATH = re.compile(r"(?P<option>-[rcf]|--requirement|--constraint|--find-links)[\s=]*(?P<path>[^:$]+?)(\s+#.*)?")
 _CONDA_FILE = re.compile(r"(.*/)?(pixi\.(toml|lock)|[^/]*\.yml|[^/]*(env|conda)[^/]*\.yaml)")
@@ -39,14 +43,14 @@ _OWN = "--own-package="
 
 
 class Requirements(NamedTuple):
-    """What a list of `packages` asks for."""
+    """The Python environment that a task's `packages` ask for: requirements, a Python version and own packages."""
 
     text: str
     """A bundle, or PYLOCK and a pylock.toml."""
     python: str = ""
     """A version, a range of versions or a path, as uv takes them."""
     own_packages: tuple[str, ...] = ()
-    """Their folders: relative to the sandbox, or absolute on the task's host."""
+    """The folders of the project's own packages: relative to the sandbox, or absolute on the task's host."""
     python_range: str = ""
     """The versions that the lock in `text` allows."""
 

@@ -1,4 +1,5 @@
-"""Drafts another attempt of a batch. `rerun_plan` decides which instances it runs, and this module with what.
+"""Drafts the definition of a batch's rerun. `rerun_plan` decides which instances it runs, and this module with which
+settings.
 
 The user gives a whole new definition, or only changes some settings of the job's newest one. In that short form, an
 instance has the settings of its own last run, so more memory for some instances changes nothing for the others.
@@ -62,8 +63,11 @@ if TYPE_CHECKING:
 
 Table = dict[str, Any]
 INNER_TABLES = ("init", "sidecar")
+"""The keys of a group whose tables can carry files of their own."""
 SETTINGS = frozenset(CHANGEABLE_KEYS) - {"workdir"}
+"""The keys, apart from `workdir`, that a rerun may change without a whole new definition."""
 SEND_ANEW = "repeat the job's whole command or file, and add --again"
+"""The advice for a rerun that needs its files sent again."""
 _ISO_TIME = re.compile(r"[0-9]{4}-[0-9T:+Z-]{5,30}")
 
 

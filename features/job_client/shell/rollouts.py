@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 LOOK_AGAIN_S = 0.5
 """Polling interval while waiting for an update."""
 PROGRESS_S = 10.0
-"""The time between two lines about a pull."""
+"""The time between two progress lines about an image pull."""
 PATIENCE_S = 3.0
-"""Shorter delays of an update are not reported, because every instance has to wait for an offer."""
+"""The shortest delay of an update that is reported, because every instance has to wait for an offer."""
 
 
 class WantedVersion(NamedTuple):
@@ -151,7 +151,9 @@ def _fail_if_given_up(name: str, row: Mapping[str, Any], problem: str) -> None:
 
 
 def _is_up_to_date(row: Mapping[str, Any]) -> bool:
-    """A service that scales by itself may always want more instances than find capacity."""
+    """Whether the service's update is complete. A service that scales by itself may always want more instances than
+    find capacity.
+    """
     update = row["update"]
     healthy = update["healthy"]
     table = row["spec"].get("scale")

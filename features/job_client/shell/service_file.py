@@ -1,4 +1,6 @@
-"""The services of one file: either the file's own keys, or several `[[service]]` tables with an order among them."""
+"""Reads the services of a job file: either the file's own keys, or several `[[service]]` tables with an order among
+them.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +20,8 @@ from mesos_actor.protocol.errors import InvalidInput
 
 
 class Definition(NamedTuple):
+    """One service of a job file: its keys, its validated spec, and its place in the file."""
+
     data: dict[str, Any]
     """The keys as they were written."""
     spec: ServiceSpec

@@ -1,4 +1,4 @@
-"""Creates or changes the services of a file."""
+"""Creates or changes the services that a job file describes."""
 
 from __future__ import annotations
 
@@ -87,7 +87,9 @@ def _with_role(cluster: Connection, service: Definition, role: str) -> Definitio
 
 
 def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:
-    """Any framework can take a service's name and labels. One of another role must not be sent the spec."""
+    """Return the live services that applying the spec would change. Any framework can take a service's name and labels.
+    One of another role must not be sent the spec.
+    """
     found = [row for row in live_services(cluster, spec.name) if jobs.is_in_team(row, spec.role)]
     return [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
 

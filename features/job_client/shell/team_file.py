@@ -33,22 +33,24 @@ from mesos_actor.protocol.validation.quotas import INVALID, lineage, quota_error
 from mesos_actor.protocol.validation.time_limits import time_limits_error
 
 QUOTA_KEYS = {"guarantee": "guarantees", "limit": "limits", "each_user": "user_limits"}
+"""The field of Quota for each key of the file of teams."""
 TIME_KEYS = {"default_time": "default_ms", "max_time": "max_ms", "idle_limit": "idle_ms"}
-"""A key of the file -> the field of Quota, or of TimeLimit."""
+"""The field of TimeLimit for each key of the file of teams."""
 SECTIONS = ("", "teams", "people", "roles", "partitions")
+"""The sections of the file of teams, in the order in which they are written."""
 Tables = dict[tuple[str, str], dict[str, object]]
 """The section and name of each table of a file -> its keys. The top of the file has neither."""
 
 
 class PartitionTable(msgspec.Struct, forbid_unknown_fields=True):
-    """`[partitions.NAME]`"""
+    """The table `[partitions.NAME]` of the file of teams: a partition's time limits."""
 
     default_time: str = "none"
     max_time: str = "none"
 
 
 class RoleTable(PartitionTable):
-    """`[roles.NAME]`"""
+    """The table `[roles.NAME]` of the file of teams: a role's quota, weight and time limits."""
 
     guarantee: str = "none"
     limit: str = "none"
@@ -58,7 +60,7 @@ class RoleTable(PartitionTable):
 
 
 class PersonTable(msgspec.Struct, forbid_unknown_fields=True):
-    """`[people.NAME]`"""
+    """The table `[people.NAME]` of the file of teams: one person's access rule."""
 
     users: tuple[str, ...] = ()
     roles: tuple[str, ...] = ()
@@ -68,7 +70,7 @@ class PersonTable(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class TeamTable(RoleTable):
-    """`[teams.NAME]`"""
+    """The table `[teams.NAME]` of the file of teams: a team's members and access rule, and the settings of its role."""
 
     members: tuple[str, ...] = ()
     users: tuple[str, ...] = ()
@@ -80,7 +82,7 @@ class TeamTable(RoleTable):
 
 
 class TeamsFile(msgspec.Struct, forbid_unknown_fields=True):
-    """The whole file."""
+    """The whole parsed file of teams."""
 
     teams: dict[str, TeamTable]
     people: dict[str, PersonTable] = {}
@@ -299,5 +301,7 @@ def _header(section: str, name: str) -> list[str]:
 
 
 def _line(key: str, value: object) -> str:
-    """JSON spells these values as TOML does, and unlike tomli-w it keeps a list on one line, as a difference needs."""
+    """Format one key of the file. JSON spells these values as TOML does, and unlike tomli-w it keeps a list on one
+    line, as a difference needs.
+    """
     return f"{key} = {json.dumps(value, ensure_ascii=False)}"

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 FETCH_S = 10.0
 """How often the output files of a batch that still runs are fetched."""
 LOOK_S = 1.0
-"""How often the progress is looked at. The leader tells at once when the first of the jobs ends."""
+"""How often the progress of the awaited jobs is polled. The leader reports at once when the first of the jobs ends."""
 REPORT_AWAY_S = 5.0
 """Delay before a disconnected scheduler is reported: after a leader change it reconnects within 1 to 2 s."""
 
@@ -46,7 +46,7 @@ async def when_over(client: Client, framework_id: str, limit_s: float) -> JobRow
 
 
 class FirstLook(NamedTuple):
-    """A job to wait for, as it was when it was found. One that has ended needs no further question."""
+    """A snapshot of a job to wait for, taken when the job was found. A job that has ended needs no further query."""
 
     framework_id: str
     attempts: list[JobRow]

@@ -13,7 +13,9 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 
 MAX_FOLDERS = MAX_WORKDIRS_PER_JOB // 2
-"""A service that is being updated needs those of two versions."""
+"""The most folders that one definition may name as `workdir`. A service that is being updated needs those of two
+versions.
+"""
 
 Table = dict[str, Any]
 

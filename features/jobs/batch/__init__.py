@@ -2,7 +2,7 @@
 
 scheduler     a submitted batch: its restart, holds, and the batches that it waits for
 engine        the framework: offers, launches, updates, kills, changes and the declared demand
-observer      how a program follows the instances, and has its say in retries
+observer      callbacks that watch the instances, and can veto a retry
 state         places instances on offers, and applies the ends of their attempts
 order         dependencies among groups, cancellations, and the outcome
 group         one group's tasks and their placement

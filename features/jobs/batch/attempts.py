@@ -1,4 +1,4 @@
-"""What follows the end of an attempt: the instance is done, runs again, or has failed.
+"""The retry rules of a batch, which decide after each attempt whether the instance is done, runs again, or has failed.
 
 A gang has one fate. It is decided when all ranks have ended, because a rank that loses its peer often exits before the
 peer does, with any status.
@@ -34,14 +34,15 @@ if TYPE_CHECKING:  # reading records needs no specs
 LOST = frozenset(
     {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}
 )
-"""States that are not the task's fault."""
+"""The task states that count as a loss, and not as the task's own failure."""
 REFUSED = "error: "
-"""Begins the description of a task that has ended as ERROR."""
+"""The prefix of the description of a task that has ended as ERROR."""
 MAX_REFUSAL_CHARS = 200
+"""The most characters that an instance's record keeps of the reason for a refused launch."""
 REQUEUE_STATUS = 75
 """EX_TEMPFAIL: the exit status with which a program asks to run again."""
 REQUEUE_LABEL = "mesos-actor/may-requeue"
-"""A task has this label while its instance has requeues left."""
+"""The label that a task has while its instance has requeues left."""
 MAX_LOSSES = 50
 """Limit on consecutive losses of one instance; more fail the batch. Retrying does not fix such a problem, and a batch
 that never ends would hide it."""
@@ -58,28 +59,31 @@ _NEVER_RAN = frozenset(
 
 
 class AttemptEnd(enum.StrEnum):
-    """How an attempt ended. Among the ranks of a gang, an earlier member explains the later ones."""
+    """The ways in which an attempt of a batch's instance can end. Among the ranks of a gang, an earlier member of this
+    enum explains the later ones.
+    """
 
     INVALID = "invalid"
     EVICTED = "evicted"
-    """By a preemption, a drain, an operator or the orderly stop of its host."""
+    """The attempt was stopped by a preemption, a drain, an operator or the orderly stop of its host."""
     CUT_OFF = "cut-off"
-    """Its host has reached the `lifetime` of its pool, of which the attempt has had only a part."""
+    """The attempt's host has reached the `lifetime` of its pool, of which the attempt has had only a part."""
     HOST_LOST = "host-lost"
     LOST = "lost"
     DROPPED = "dropped"
-    """It never ran, for a reason that passes: its queue was dropped, its offer or its host's lease was over, or its
-    port or its user's share was taken."""
+    """The attempt never ran, for a transient reason: its queue was dropped, its offer or its host's lease was over, or
+    its port or its user's share was taken.
+    """
     UNFINISHED = "unfinished"
-    """It reached its time limit, or exited with REQUEUE_STATUS."""
+    """The attempt reached its time limit, or exited with REQUEUE_STATUS."""
     FAILED = "failed"
     WITH_GANG = "with-gang"
-    """Its scheduler killed it. If no other rank explains that, the gang did not start in time."""
+    """The scheduler killed this rank. If no other rank explains that, the gang did not start in time."""
     FINISHED = "finished"
 
 
 class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
-    """The persisted record of one instance."""
+    """The persisted state of one instance of a batch, with its counts of attempts and losses."""
 
     state: str
     """`launched`, `done`, `failed`; `skipped`: not completed because of another failure; `cancelled`: ended permanently
@@ -99,14 +103,16 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     end: AttemptEnd | None = None
     """Set while a rank that has ended waits for the rest of its gang."""
     why: str = ""
-    """Describes that end, if the rank was the first to end so. Of a failed instance: why its launch was refused."""
+    """The description of `end`, if this rank was the first to end that way. For a failed instance: why its launch was
+    refused.
+    """
     is_chained: bool = False
     """Whether this attempt was queued behind its dependency, which is not known to have finished."""
     cut_offs: int = 0
     """Attempts that have ended as CUT_OFF since the last one that counted."""
     lost_hosts: LostHosts = ()
     running_since_us: int = 0
-    """While there are lost hosts: since when this attempt has run without forgiving one."""
+    """The time since which this attempt has run without forgiving a lost host. Set only while there are lost hosts."""
 
 
 def is_unfinished(reason: str, exit_status: int | None) -> bool:
@@ -191,8 +197,9 @@ def after_end(record: InstanceRecord, end: AttemptEnd, spec: TaskSpec) -> Instan
 
 
 def with_refusal(record: InstanceRecord, task_id: str, why: str) -> InstanceRecord:
-    """Add `why` to a failed instance's record if its launch was refused, which neither a host nor the history hears of.
-    The text lacks the task's id, so that neighbours still share one record."""
+    """Add `why` to a failed instance's record if its launch was refused, since no host and no history records a
+    refusal. The text lacks the task's id, so that neighbours still share one record.
+    """
     if not why.startswith(REFUSED):
         return record
     return replace(record, why=why.replace(task_id, "...")[:MAX_REFUSAL_CHARS])

@@ -1,4 +1,6 @@
-"""Lets parked instances into the queue when the leader has found their checkpoints, and ends a wait that is in vain."""
+"""A batch's wait for checkpoints: queues a parked instance once the leader has found its checkpoint, and ends a wait
+that cannot succeed.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from mesos_actor.protocol.durations import exact_text
 from mesos_actor.protocol.messages.checkpoints import Finding
 
 MAX_QUESTIONS = 50
-"""In one round. The other lines are asked about in the next rounds."""
+"""The most checkpoint queries in one round. The other lineages are queried in the next rounds."""
 
 
 def next_questions(state: BatchState, role: str) -> dict[str, dict[str, str]]:
@@ -83,7 +85,9 @@ def _park_or_queue(state: BatchState, group: BatchGroup, index: int, finding: Fi
 
 
 def _fail(state: BatchState, group: BatchGroup, index: int, problem: str) -> None:
-    """An attempt that is away is given up first. Its end parks the instance again, and the next answer ends that."""
+    """Fail a parked instance, or its gang, whose checkpoint cannot be had. An attempt that is away is given up first.
+    Its end parks the instance again, and the next answer ends that.
+    """
     indexes = group.indexes_sharing_fate(index)
     away = [rank for rank in indexes if rank in group.away]
     if away:

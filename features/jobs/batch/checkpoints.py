@@ -1,4 +1,5 @@
-"""What a batch knows of its instances' checkpoints. actors/master_parts/state/checkpoint_rules.py has the rules.
+"""A batch's records of the hosts on which its instances have left checkpoints.
+actors/master_parts/state/checkpoint_rules.py has the rules.
 
 Before an attempt is launched, its hosts are added to the `Lineage` of its instance, or of its gang. An instance with a
 lineage that is to run again is *parked*: it asks for no resources until the leader has found its checkpoint.
@@ -27,21 +28,28 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.messages.checkpoints import Finding
 
 PREFIX = "checkpoint/"
-"""Followed by `GROUP/INDEX`: the record key of a `Lineage`. A gang's has the index 0."""
+"""The prefix of the record key of a `Lineage`, followed by `GROUP/INDEX`. A gang's key has the index 0."""
 QUERY_PREFIX = "checkpoint:"
-"""Followed by `GROUP/INDEX/NUMBER`: the id of a query. The number tells a late answer from a current one."""
+"""The prefix of the id of a checkpoint query, followed by `GROUP/INDEX/NUMBER`. The number distinguishes a late answer
+from a current one.
+"""
 SOURCE_LABEL = "mesos-actor/checkpoint-from"
-"""Each task with a checkpoint folder has this label. Its value is as in `Lineage.sources`."""
+"""The label of each task with a checkpoint folder, which names the attempt that the checkpoint is from. Its value is as
+in `Lineage.sources`.
+"""
 MAX_SOURCES = 100
+"""The most attempts for which a lineage remembers where their checkpoint came from."""
 _DOUBTFUL = (Reason.AGENT_RESTARTED, Reason.AGENT_REREGISTERED, Reason.RECONCILIATION, Reason.EXIT_STATUS_UNKNOWN)
 
 
 class Lineage(msgspec.Struct, frozen=True):
-    """The persisted record of one line of attempts. A rerun is submitted with those of its instances."""
+    """The persisted record of where the successive attempts of one instance or gang may have left checkpoints. A rerun
+    is submitted with the lineages of its instances.
+    """
 
     line: str
     number: int = 0
-    """That of the latest attempt."""
+    """The checkpoint number of the latest attempt."""
     expected: tuple[ExpectedPart, ...] = ()
     sources: tuple[tuple[int, str], ...] = ()
     """For the last MAX_SOURCES attempts in this job: `InstanceRecord.attempt`, and the attempt whose checkpoint it was
@@ -74,7 +82,9 @@ def head_of(group: BatchGroup, index: int) -> Instance:
 
 
 class Lineages:
-    """The lineages of one batch. Each change is put into `changed`, to be persisted with the instances' records."""
+    """The checkpoint lineages of all instances of one batch. Each change is put into `changed`, to be persisted with
+    the instances' records.
+    """
 
     def __init__(self, kept: Mapping[str, bytes]) -> None:
         self._lineages = read_lineages(kept)
@@ -95,7 +105,9 @@ class Lineages:
             self.changed[key_of(head)] = msgspec.json.encode(lineage)
 
     def park(self, group: BatchGroup, index: int) -> bool:
-        """Park an instance that is to run, if an earlier attempt may have left a checkpoint. Returns whether."""
+        """Park an instance that is to run, if an earlier attempt may have left a checkpoint. Returns whether the
+        instance was parked.
+        """
         head = head_of(group, index)
         if not (group.spec.checkpoint and head in self._lineages and self._lineages[head].expected):
             return False
@@ -108,7 +120,7 @@ class Lineages:
         return True
 
     def take_turns(self, most: int) -> list[Instance]:
-        """Return the waiting lines that were asked about longest ago."""
+        """Return the waiting lineages that were queried longest ago."""
         heads = list(islice(self.waiting, most))
         for head in heads:
             self.waiting.move_to_end(head)
@@ -162,7 +174,9 @@ class Lineages:
         self._put(head, replace(self._lineages.get(head) or Lineage(checkpoint.line), number=checkpoint.number))
 
     def note_status(self, head: Instance, agent_id: AgentId, status: Status) -> None:
-        """Learn from an update of the latest attempt whether that has a part on its host."""
+        """Record, from a status update of the latest attempt, whether that attempt has a part of the checkpoint on its
+        host.
+        """
         lineage = self._lineages.get(head)
         if lineage is None or not agent_id:
             return
@@ -181,7 +195,9 @@ class Lineages:
         self._put(head, replace(lineage, expected=others))
 
     def note_end(self, head: Instance, has_finished: bool) -> None:
-        """The instance does not run again in this job. Unless it has finished, a rerun may want its checkpoint."""
+        """Record that the instance will not run again in this job. Unless it has finished, a rerun may want its
+        checkpoint.
+        """
         self.stop_waiting(head)
         lineage = self._lineages.get(head)
         if lineage is None or not has_finished:

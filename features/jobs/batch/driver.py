@@ -1,4 +1,5 @@
-"""The scheduler of a batch with services: submits them, and asks for capacity for their minimum together with its task.
+"""The scheduler of a batch with worker services: submits the services, and asks for capacity for their minimum together
+with the batch's task.
 
 The master does the rest (hosting/parents.py). An operation id names each service, so none is created twice.
 """
@@ -27,16 +28,19 @@ from mesos_actor.protocol.resources.bundle import port_resources
 SERVICES = "services"
 """The timer that repeats a submission, and the key of the ids of the services that exist."""
 SUBMIT_AGAIN_S = 5.0
+"""The pause before the submission of a worker service is repeated."""
 
 
 def _least_choice_first(part: tuple[Demand, tuple[Constraint, ...]]) -> tuple[bool, int]:
-    """A gang is placed first fit, so its parts with constraints go first, and then the largest."""
+    """Return the sort key of a gang's part. A gang is placed first fit, so its parts with constraints go first, and
+    then the largest.
+    """
     demand, constraints = part
     return not constraints, -demand.shape.millicpus()
 
 
 class Driver(Batch):
-    """Raises InvalidInput for an invalid service."""
+    """The scheduler of a batch whose task drives worker services. Raises InvalidInput for an invalid service."""
 
     def __init__(self, spec: BatchSpec) -> None:
         self._services = worker_specs(spec)  # first, because its errors say which service is meant

@@ -42,29 +42,37 @@ from mesos_actor.protocol.task_state import Reason, TaskState, is_terminal, must
 DECLARE = "declare"
 """The timer that declares the demand."""
 PACED = "paced"
+"""The timer that ends the pacing of a batch's launches."""
 PACED_S = 5.0
-"""A batch that fills half of its launch window is paced, until the timer of this name fires so much later. It then asks
-only for what the window holds, since the offers of a whole large cluster would come and go for each few launches."""
+"""How long a batch is paced after it has filled half of its launch window. A paced batch asks only for what the window
+holds, since the offers of a whole large cluster would come and go for each few launches.
+"""
 MIN_WINDOW = MAX_UNCONFIRMED // 4
-"""A paced batch asks for more when its window has opened by this much."""
+"""The free places in the launch window at which a paced batch asks for more offers."""
 RECONCILE = "reconcile/"
-"""Followed by a task's id: the timer that asks about it again, after an answer that decided nothing."""
+"""The prefix, before a task's id, of the timer that reconciles the task again after an inconclusive answer."""
 RECONCILE_AGAIN_S = 10.0
+"""The pause before a task is reconciled again after an inconclusive answer."""
 PATIENCE = "patience/"
-"""Followed by a task's id: the timer that ends the wait for its unreachable host."""
+"""The prefix, before a task's id, of the timer that ends the wait for the task's unreachable host."""
 LATE_RANKS_S = 300.0
-"""When all hosts of a gang were unreachable and one has returned, the others have this long. They have it again after a
-change of leader."""
+"""How long a gang whose hosts were all unreachable waits for the others, once one host has returned. The time starts
+again after a change of leader.
+"""
 CHECKPOINTS = "checkpoints"
+"""The timer that asks the leader about the checkpoints of waiting instances."""
 CHECKPOINTS_POLL_S = 1.0
-"""The timer that asks the leader about the checkpoints of waiting instances, and its interval."""
+"""The interval at which the leader is asked about the checkpoints of waiting instances."""
 LIMITS = "limits"
+"""The timer that sends a changed time limit to running tasks again."""
 REPEAT_LIMITS_S = 10.0
 """The interval at which a changed time limit is sent again to the tasks that were launched before the change."""
 
 
 class Engine(BuiltInFramework):
-    """Runs the instances of `spec`. `state.outcome` is empty until the end, then `finished` or `failed: …`."""
+    """The framework that launches and retries the instances of a batch spec, for submitted batches, `run` and
+    `Commands`. `state.outcome` is empty until the end, then `finished` or `failed: …`.
+    """
 
     awaits_unreachable_ranks = True
     has_log: ClassVar[bool] = True
@@ -98,7 +106,7 @@ class Engine(BuiltInFramework):
 
     @cached_property
     def state(self) -> BatchState:
-        """Made on first use: a client that only submits a batch needs none."""
+        """The batch's state. It is made on first use, since a client that only submits a batch needs none."""
         return self._make_state({})
 
     def _make_state(self, kept: Mapping[str, bytes]) -> BatchState:
@@ -342,8 +350,9 @@ class Engine(BuiltInFramework):
         self.state.note_kill(TaskId(task_id))
 
     def _is_inconclusive(self, status: Status) -> bool:
-        """Whether to disregard an end. In a reconciliation that tells no cause, a lost host looks like a failure, and
-        the news of an agent's return has no details. The agent's own update follows, or else the agent is given up."""
+        """Whether to disregard an end. In a reconciliation that reports no cause, a lost host looks like a failure, and
+        the news of an agent's return has no details. The agent's own update follows, or else the agent is given up.
+        """
         if status.reason is Reason.AGENT_REREGISTERED:
             return is_terminal(status.state)
         return status.reason is Reason.RECONCILIATION and status.state in (TaskState.FAILED, TaskState.KILLED)
@@ -399,7 +408,7 @@ class Engine(BuiltInFramework):
             self.set_timer(CHECKPOINTS, CHECKPOINTS_POLL_S)
 
     def _take_finding(self, result: QueryResult) -> bool:
-        """Returns False for the answer to any other query than ours about a checkpoint."""
+        """Apply the leader's answer about a checkpoint. Returns False for the answer to any other query."""
         if not result.operation_id.startswith(QUERY_PREFIX):
             return False
 

@@ -1,4 +1,4 @@
-"""One group of instances: its counts, the tasks that it launches, and how they are spread over offers."""
+"""One task group of a batch: its counts, the tasks that it launches, and how they are spread over offers."""
 
 from __future__ import annotations
 
@@ -27,17 +27,18 @@ from mesos_actor.protocol.resources.bundle import Resources, port_resources
 from mesos_actor.protocol.validation.time_limits import task_size
 
 RESTART_COUNT = "MESOS_ACTOR_RESTART_COUNT"
-"""How often the instance has run before; absent in its first run."""
+"""The environment variable that says how often the instance has run before; absent in its first run."""
 WHOLE_HOST = ("cpus", "mem", "gpus")
-"""What an exclusive task gets all of."""
+"""The resources of which an exclusive task gets all that its host has."""
 _NO_INDEXES = frozenset[int]()
 TRIAL_INSTANCES = 10
-"""A group without `max_failures` is given up if so many of its first instances all fail."""
+"""The number of first instances that must all fail before a group without `max_failures` is given up."""
 
 
 class BatchGroup:
-    """The runtime state of one group of a checked spec. What only launches need is made on first use, because most
-    groups of a large graph wait."""
+    """The runtime state of one task group of a validated batch spec. What only launches need is made on first use,
+    because most groups of a large graph wait.
+    """
 
     def __init__(self, spec: TaskSpec, dependencies: tuple[Dependency, ...] = (), rank: int = 0) -> None:
         self.spec = spec
@@ -141,7 +142,9 @@ class BatchGroup:
 
     @cached_property
     def sizer(self) -> QueueSizer | None:
-        """None if its tasks never wait at an agent: their places matter, or they listen on ports."""
+        """The sizer of the group's queues at agents; None if its tasks never wait at an agent, because their placement
+        matters or they listen on ports.
+        """
         spec = self.spec
         if spec.gang or spec.members() or self.placement.relations:
             return None

@@ -1,4 +1,6 @@
-"""What the master learns of a batch. `submit` uses this instead of the scheduler, whose modules take long to import."""
+"""The framework attributes with which a batch is submitted to the master. `submit` uses this instead of the scheduler,
+whose modules take long to import.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ def with_nice(info: FrameworkInfo, nice: int) -> FrameworkInfo:
 
 
 class NewBatch:
-    """Stands for `Batch(spec)` in a submission."""
+    """A lightweight stand-in for the scheduler `Batch(spec)` in a submission."""
 
     def __init__(self, spec: BatchSpec) -> None:
         self._spec = spec

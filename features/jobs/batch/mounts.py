@@ -20,12 +20,13 @@ from mesos_actor.protocol.messages.clients import QueryResult
 HOMES = "volume-homes"
 """The record key of `VolumeHomes`."""
 QUERY = "volume:"
-"""Followed by a volume's number in the batch: the id of the query for it."""
+"""The prefix of the id of a volume query, followed by the volume's number in the batch."""
 POLL_S = 5.0
+"""The interval at which a batch asks the leader where its mounted volumes are."""
 
 
 class VolumeHomes(msgspec.Struct, frozen=True):
-    """The role of the volumes, and the agent of each."""
+    """The persisted record of the volumes that a batch mounts: their role, and the agent of each."""
 
     role: str
     agents: dict[str, str]

@@ -1,4 +1,4 @@
-"""How a program follows the instances of an engine, and has its say in their retries."""
+"""Callbacks with which `run` and `Commands` watch a batch's tasks, and can veto a retry."""
 
 from __future__ import annotations
 
@@ -10,17 +10,23 @@ from mesos_actor.protocol.messages.values import Offer, Status, Task
 
 
 class Observer:
-    """Is called in the midst of the state's changes. These defaults are those of a batch, which nobody follows."""
+    """Callbacks that the batch engine calls on launches, ends and retries, while it updates its state. A submitted
+    batch uses the defaults, which change nothing.
+    """
 
     def tasks_launched(self, tasks: Sequence[Task], offer: Offer) -> None:
-        """These tasks were sent to the agent of `offer`."""
+        """Called when these tasks were sent to the agent of `offer`."""
 
     def attempt_ended(self, instance: Instance, status: Status, end: AttemptEnd) -> AttemptEnd:
-        """An attempt has ended or is lost. Returns what that counts as; `end` is what it would be in a batch."""
+        """Called when an attempt has ended or is lost. Returns the kind of end to count; `end` is what a submitted
+        batch would count.
+        """
         return end
 
     def attempt_away(self, instance: Instance) -> None:
-        """The attempt's host has become unreachable. The attempt has not ended: the host may return with it."""
+        """Called when the attempt's host has become unreachable. The attempt has not ended: the host may return with
+        it.
+        """
 
     def may_replace(self, instance: Instance) -> bool:
         """Whether another attempt could follow one that is lost. This question must change nothing."""
@@ -31,7 +37,9 @@ class Observer:
         return True
 
     def instance_requeued(self, instance: Instance) -> None:
-        """The instance waits for its next attempt."""
+        """Called when the instance begins to wait for its next attempt."""
 
     def instance_ended(self, instance: Instance, record: InstanceRecord, why: str) -> None:
-        """No further attempt follows. `why` explains a failure. Not called for what waits when a batch is aborted."""
+        """Called when no further attempt of the instance follows. `why` explains a failure. Not called for what waits
+        when a batch is aborted.
+        """

@@ -52,16 +52,21 @@ OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 FAILURE = "failure"
 """Record key of the first failure, which becomes the batch's outcome."""
 PART_FINISHED = "failed: this rerun has finished its instances, but has left others of the job unfinished"
-"""Later attempts know this outcome by its text."""
+"""The outcome of a rerun that has finished its own instances, but not the whole job. Later attempts know this outcome
+by its text.
+"""
 UNSEEN = "not known to the cluster, or not visible to you"
-"""Stands for the outcome of such a job. It meets no condition, because the job may have succeeded, or may still run."""
+"""The stand-in for the outcome of an awaited job that is unknown or not visible. It meets no condition, because the job
+may have succeeded, or may still run.
+"""
 STOPPED = "stopped"
 """Key prefix of the records that say why a group was given up with instances left. The instances' records cannot tell
 that, since a task may succeed while it is being killed."""
 
 
 class BatchOrder:
-    """The groups and instances of one batch. An event visits only the groups that it affects.
+    """The dependency graph of one batch's groups and instances, which decides what may start and when the batch ends.
+    An event visits only the groups that it affects.
 
     A batch whose spec has no groups is *open*: it takes groups while it runs, forgets each at its end, and never has
     an outcome.
@@ -405,7 +410,7 @@ class BatchOrder:
             self.queue(group, index)
 
     def queue(self, group: BatchGroup, index: int) -> None:
-        """Let an instance ask for resources."""
+        """Queue an instance, so that resources are requested for it."""
         if group.retries_go_first:
             group.ready.appendleft(index)
         else:

@@ -16,11 +16,13 @@ from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.messages.values import OutputFile
 
 LETTERS = {"a": "index", "A": "framework", "j": "framework", "t": "task", "x": "group"}
+"""The value that each placeholder letter stands for in the name of an output file."""
 OF_EACH = frozenset("at")
 """The placeholders that differ for each instance."""
 DISCARD = "/dev/null"
-"""The only file that tasks may share."""
+"""The only output file that several tasks may share."""
 MAX_NAME_BYTES = 255
+"""The longest name of a file."""
 
 _PART = re.compile(r"%(\d{0,2})(.?)", re.DOTALL)
 """A width, and a letter."""

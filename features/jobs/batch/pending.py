@@ -1,4 +1,4 @@
-"""The groups that could be launched now, in one queue for each size and placement."""
+"""The queues of a batch's groups that could be launched now, one for each task size and placement."""
 
 from __future__ import annotations
 
@@ -15,8 +15,9 @@ _RANK = attrgetter("rank")
 
 
 class PendingQueue:
-    """Waiting groups that need the same of a host, so that one of them stands for all in demands and placement,
-    and their tasks can be queued behind one another."""
+    """A queue of a batch's waiting groups that have the same requirements of a host, so that one of them stands for all
+    in demands and placement, and their tasks can be queued behind one another.
+    """
 
     def __init__(self, key: Hashable) -> None:
         self.key = key
@@ -31,8 +32,9 @@ class PendingQueue:
 
 
 class PendingQueues:
-    """The groups with instances that could be launched now. Groups of one instance share a queue if they can. Any other
-    has its own, because its instances are placed in relation to one another."""
+    """The queues of a batch's groups that have instances which could be launched now. Groups of one instance share a
+    queue if they can. Any other has its own, because its instances are placed in relation to one another.
+    """
 
     def __init__(self, max_served: int | None) -> None:
         #: How many queues are served at a time; None: all.

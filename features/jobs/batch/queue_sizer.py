@@ -1,4 +1,5 @@
-"""How many short tasks are queued behind those that fit an offer (`Task.queued`, `Launch.queued_indexes`).
+"""Decides how many short tasks wait at an agent behind those that fit an offer (`Task.queued`,
+`Launch.queued_indexes`).
 
 A queue is sized by time, from the measured time a task. It also takes at most half of its part of the waiting work, so
 that all slots end together. (Polychronopoulos and Kuck, "Guided self-scheduling", 1987)
@@ -18,17 +19,27 @@ from mesos_actor.protocol.validation.task_queue import MAX_QUEUED_INDEXES
 QUEUE_S = 0.5
 """The intended time for a task and its queue, after which their resources are offered again."""
 MAX_BEYOND_SLOTS = 6_000
-"""In all queues together. More would end faster than one scheduler can follow, and only add to its backlog."""
+"""The most tasks that wait in all of a batch's queues at agents together. More would end faster than one scheduler can
+follow, and only add to its backlog.
+"""
 LAST_QUEUE_S = 0.05
-"""A queue this short may take all of the waiting work: another offer would cost more than an idle slot."""
+"""The duration up to which a queue may take all of the waiting work: another offer would cost more than an
+idle slot.
+"""
 SHORT_TASK_S = 0.1
+"""The duration below which a task always counts as short enough to be queued at an agent."""
 BUSY_TASKS_PER_S = 100
-"""Longer tasks are queued only if this many end each second, as on a crowded host. Otherwise an offer for each costs
-little, and gives the scheduler core its say sooner."""
+"""The rate of task ends from which longer tasks are queued too, as on a crowded host. Below this rate an offer for each
+task costs little, and lets the scheduler core decide sooner.
+"""
 UNKNOWN_TASK_S = 4.0
-"""The estimate before any task has finished. It halves at most with each, so a small batch queues nothing."""
+"""The estimated duration of a task before any has finished. Each finished task at most halves the estimate, so a small
+batch queues nothing.
+"""
 MAX_HALVINGS = 3
-"""For one launch, and one once a queue was dropped. Tasks that were not queued seem quicker than a busy host is."""
+"""How often one launch may halve the estimated duration of a task. Once a queue was dropped, that is one time. Tasks
+that were not queued seem quicker than a busy host is.
+"""
 
 
 class _Launch(msgspec.Struct, eq=False):
@@ -42,7 +53,8 @@ class _Launch(msgspec.Struct, eq=False):
 
 
 class QueueSizer:
-    """The queues of one kind of task. Tell it of each launch and of each update.
+    """An estimator of how many tasks of one kind to queue at an agent, from their measured durations. Pass it each
+    launch and each status update.
 
     Times come from the agents' clocks. The scheduler's would include the syncs and round trips that queues save, so
     that the slower those are, the less would be queued.

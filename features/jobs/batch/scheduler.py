@@ -40,10 +40,13 @@ OUTCOME = "outcome"
 OTHERS = "others"
 """The timer that polls other batches."""
 ASK_AGAIN_S = 1.0
+"""The interval at which a batch polls the batches that it depends on."""
 VOLUMES = "volumes"
+"""The timer that polls the hosts of the mounted volumes."""
 START = "start"
+"""The timer that waits for the batch's start time."""
 MAX_START_TIMER_S = 3_600
-"""A later start time is waited for in steps."""
+"""The longest delay of the timer START. A later start time is waited for in steps."""
 
 
 def with_changes(spec: dict[str, Any], kept: Mapping[str, bytes]) -> dict[str, Any]:
@@ -57,7 +60,7 @@ def _read_changes(kept: Mapping[str, bytes]) -> dict[str, Any]:
 
 
 class Batch(Engine):
-    """Runs a submitted batch, and stops at its end.
+    """The scheduler that runs a submitted batch, and stops at the batch's end.
 
     An instance's state is persisted before its launch is sent. So a batch that is restarted with the same state
     directory resumes, and runs no finished instance twice.
@@ -174,7 +177,9 @@ class Batch(Engine):
             self._proceed()
 
     def _end_wait(self, task_id: TaskId) -> None:
-        """A held batch gives no host up, because the host may return with the news of a success."""
+        """End the wait for a task's unreachable host, unless a restore holds the batch: the host may return with a
+        success.
+        """
         if not self.restore.is_held:
             super()._end_wait(task_id)
 
@@ -182,7 +187,7 @@ class Batch(Engine):
 
     @property
     def is_held(self) -> bool:
-        """Whether its owner or a restore keeps it from starting tasks."""
+        """Whether the batch's owner or a restore keeps the batch from starting tasks."""
         return self.spec.hold or self.restore.is_held
 
     def _update_pause(self) -> None:
@@ -207,7 +212,9 @@ class Batch(Engine):
             self.set_timer(VOLUMES, mounts.POLL_S)
 
     def _locate_volume(self, result: QueryResult) -> None:
-        """Raises InvalidInput if the volume cannot be mounted."""
+        """Record a mounted volume's host from the leader's answer. Raises InvalidInput if the volume cannot
+        be mounted.
+        """
         role = self.roles[0]
         volume_id = list(self._homes)[int(result.operation_id.removeprefix(mounts.QUERY))]
         unfinished = (group.spec for group in self.state.groups.values() if group.spec.mounts and not group.result)
@@ -219,7 +226,9 @@ class Batch(Engine):
             self._bind_to_homes(self.spec)
 
     def _follow_moves(self) -> None:
-        """Volumes that move together are answered one by one, so new homes count after two equal rounds of answers."""
+        """Bind the batch to the new hosts of its volumes. Volumes that move together are answered one by one, so new
+        homes count after two equal rounds of answers.
+        """
         bound = mounts.read_homes(self.kept)
         is_settled = self._homes == self._homes_last_round
         self._homes_last_round = dict(self._homes)
@@ -292,7 +301,7 @@ class Batch(Engine):
         return known is not None and known.state is TaskState.RUNNING and task_id not in self.state.killed
 
     def pause_reason(self) -> str:
-        """Why the batch starts nothing now, if that is its own wish."""
+        """Why the batch starts nothing now, if the batch itself is holding back."""
         state = self.state
         if self.restore.is_held and state.ended.total() + state.started().total() < state.size:
             return HELD_BY_RESTORE

@@ -64,8 +64,9 @@ _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GON
 MAX_LOST = 10_000
 """Limit on tasks remembered in case their lost agents return; beyond it the oldest is evicted."""
 MAX_UNCONFIRMED = 2_000
-"""Tasks that were launched to start at once, and of which nothing has been heard. Further ones wait, so a batch starts
-tasks no faster than the leader and its scheduler follow them. A gang is launched whole."""
+"""The launch window: the most tasks that were launched to start at once, and have had no status update yet. Further
+ones wait, so a batch starts tasks no faster than the leader and its scheduler follow them. A gang is launched whole.
+"""
 T = TypeVar("T")
 
 
@@ -77,7 +78,7 @@ def remember(lost: dict[TaskId, T], task_id: TaskId, place: T) -> None:
 
 
 class GroupProgress(NamedTuple):
-    """How far one group has come."""
+    """The counts of ended, running and all instances of one group of a batch."""
 
     name: str
     ended: int
@@ -86,7 +87,7 @@ class GroupProgress(NamedTuple):
 
 
 class NewerAttempt(NamedTuple):
-    """An attempt that was launched after the backup from which the log has come."""
+    """An attempt that a batch's restored log lacks, because it was launched after the backup."""
 
     group: BatchGroup
     indexes: Sequence[int]
@@ -115,7 +116,7 @@ class _PlannedTasks:
 
 
 class BatchState(BatchOrder):
-    """The whole state of one batch."""
+    """The whole state of one batch: places its instances on offers, and applies their status updates."""
 
     def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept or {})
@@ -279,7 +280,9 @@ class BatchState(BatchOrder):
         return has_capacity
 
     def _fill_slots(self, queue: PendingQueue, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
-        """Short tasks wait at the agent: as an array if they can, and otherwise each behind another."""
+        """Add the tasks for these bundles to `tasks`. Short tasks wait at the agent: as an array if they can, and
+        otherwise each behind another.
+        """
         head = queue.head
         array_indexes = self._array_indexes(head, offer, bundles)
         behind_each = 0
@@ -326,7 +329,7 @@ class BatchState(BatchOrder):
         return True
 
     def _add_to_message(self, tasks: list[Task], task: Task, size_bytes: int) -> bool:
-        """Returns False if there is no space for the task."""
+        """Append a task to the launch message. Returns False if there is no space for the task."""
         if size_bytes > self._free_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
             return False
         self._free_bytes -= size_bytes
@@ -608,7 +611,9 @@ class BatchState(BatchOrder):
             self.observer.instance_requeued(instance)
 
     def _forgive_agent_loss(self, status: Status) -> None:
-        """A lost agent reports an earlier attempt, or that it never had it. So that attempt did not crash the agent."""
+        """Stop counting the loss of an agent that has returned and reports on an earlier attempt, which therefore did
+        not crash it.
+        """
         if status.state in _STILL_AWAY or status.task_id not in self.lost:
             return
 

@@ -20,12 +20,12 @@ from mesos_actor.protocol.messages.jobs import StoredJob
 from mesos_actor.protocol.messages.records import USER_KEY
 
 MAX_VALUES = 1_000_000
-"""A submission with files and more values than this is left out. Decoding so many stops the master for 0.1 s."""
+"""The most values in a submission with files that the history keeps. Decoding so many stops the master for 0.1 s."""
 _LEFTOVERS_KEY = USER_KEY + LEFTOVERS
 
 
 class CondensedLog(NamedTuple):
-    """What the history keeps of a log."""
+    """The part of an ended job's log that the history keeps."""
 
     submission: bytes = b""
     """A Submission as JSON; empty if none could be kept."""

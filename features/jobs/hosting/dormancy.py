@@ -1,7 +1,8 @@
-"""Dormant jobs: a batch that only waits or runs is a record, and gets a scheduler when there is something to do.
+"""Dormant jobs: the leader stops the scheduler of a batch that only waits or runs, and restarts it when there is
+something to do.
 
 Its demand stays in the core. An offer, an instruction, any news of a task, its start time or the end of a job that
-it awaits wakes it. What it waits for follows from its log, so the instance in the registry only saves the next leader
+it awaits wakes it. What it waits for follows from its log, so the copy in the registry only saves the next leader
 from starting a scheduler to find out. That leader expects each of the job's tasks from its agent, and wakes the job if
 the agent comes without the task or is given up.
 """
@@ -26,11 +27,11 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.rules import demands_error
 
 MAX_WRITES = 32
-"""Waits that are being written at one time."""
+"""The most waits of dormant jobs that are being written to the registry at one time."""
 RETRY_US = 60 * SECOND_US
 """The pause after the registry has refused a wait, as it does when it is full."""
 MAX_TIMER_US = 30 * 86_400 * SECOND_US
-"""A job with a later start time is woken in between."""
+"""The longest timer for the start time of a dormant job. A job with a later start time is woken in between."""
 
 
 def _runs_as_reported(framework: FrameworkEntry, wait: JobWait) -> bool:
@@ -42,7 +43,7 @@ def _runs_as_reported(framework: FrameworkEntry, wait: JobWait) -> bool:
 
 
 class DormantJobs:
-    """Decides which jobs have a scheduler."""
+    """The part of the master that stops the schedulers of idle batches, and wakes them again."""
 
     def __init__(self, term: LeaderTerm) -> None:
         self._term = term

@@ -13,7 +13,9 @@ from mesos_actor.protocol.senders import Sender
 
 
 class EditRelay:
-    """The leader's part in features/jobs/service/template_edits.py."""
+    """The part of the leader that relays edited templates from a service's scheduler to an agent
+    (features/jobs/service/template_edits.py).
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._tables = term.tables

@@ -65,14 +65,14 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 
 MAX_PENDING = 5
-"""Lines of a batch whose waiting instances are described."""
+"""The most queues of a batch whose waiting instances a progress report describes."""
 MIN_REPEATED_FAILURES = 2
 """Consecutive failures from which an instance counts as failing."""
 
 
 @runtime_checkable
 class ReportsProgress(Protocol):
-    """The scheduler of another feature's kind of job."""
+    """The interface by which the scheduler of another feature's kind of job reports its progress."""
 
     def progress(self, now_s: float) -> Progress: ...
 
@@ -248,28 +248,36 @@ def _texts(constraints: tuple[object, ...]) -> tuple[str, ...]:
 
 
 RETRY_US = SECOND_US
+"""The first pause before an unanswered request is repeated."""
 MAX_RETRY_US = 16 * SECOND_US
-"""The first and the longest pause before a request that has no answer is repeated."""
+"""The longest pause before an unanswered request is repeated."""
 LINGER_US = 10_000
 """How long a write for which only acknowledgements wait is delayed, in case a launch follows."""
 MAX_HELD = 500_000
-"""Messages that wait for a write. A scheduler with more is restarted."""
+"""The most messages that may wait for a write to the job's log. A scheduler with more is restarted."""
 INSTRUCTIONS = "instructions"
 """The key of the ids of the latest instructions that changed the state. A client repeats an instruction after a change
 of leader, and a repeated rollback would undo the first."""
 MAX_INSTRUCTIONS = 16
+"""The most ids of instructions that are remembered to detect repeats."""
 REPORT_DELAY_US = SECOND_US
-"""Events within this time share one report of the job's progress."""
+"""The delay of a report of the job's progress, so that the events within this time share one report."""
 REPORT_AGAIN_US = 10 * SECOND_US
 """Interval of reports while a job other than a batch has faults, some of which end by time alone."""
 RECOUNT_US = 600 * SECOND_US
 """Interval of reports while a service has restarts, which leave the count after a day."""
 IDLE_PER_GROUP_US = 1_000
+"""The further idle time for each group before a batch becomes dormant."""
 IDLE_PER_INSTANCE_US = 10
-"""A batch becomes dormant after REPORT_DELAY_US without work, and a large one later, since its restart costs more."""
+"""The further idle time for each instance before a batch becomes dormant. A batch becomes dormant after REPORT_DELAY_US
+without work, and a large one later, since its restart costs more.
+"""
 RUNNING_IDLE_US = 10 * SECOND_US
+"""The further idle time before a batch with running tasks becomes dormant."""
 IDLE_PER_TASK_US = 500_000
-"""One with tasks waits longer still: the end of any task restarts its scheduler, which then asks about them all."""
+"""The further idle time for each running task before a batch becomes dormant. The end of any task restarts the
+scheduler, which then reconciles all tasks.
+"""
 _RETRY = "log-retry"
 _FLUSH = "log-flush"
 _REQUEST = "log-"
@@ -277,7 +285,7 @@ _REPORT = "job-report"
 _IDLE = "job-idle"
 
 MakeScheduler = Callable[[Submission], Framework]
-"""Returns the scheduler for a submission. Raises InvalidInput."""
+"""A function that returns the scheduler for a submission. Raises InvalidInput."""
 
 
 def _least_idle_us(batch: Batch) -> int:
@@ -290,7 +298,9 @@ def _least_idle_us(batch: Batch) -> int:
 
 
 class HostedScheduler(Actor):
-    """Runs the scheduler of the job `framework_id` against `master`, and reports its end to `parent`."""
+    """The actor that runs the scheduler of the job `framework_id` against `master`, and reports the scheduler's end to
+    `parent`.
+    """
 
     def __init__(self, framework_id: FrameworkId, master: Address, parent: Address, make: MakeScheduler) -> None:
         self.framework_id = framework_id
@@ -432,7 +442,9 @@ class HostedScheduler(Actor):
             ctx.set_timer(_REPORT, REPORT_DELAY_US)
 
     def _is_report_awaited(self) -> bool:
-        """The leader moves no volume of a service before the first report, which has the service's constraints."""
+        """Whether the leader waits for a service's first report. The leader moves no volume of a service before the
+        first report, which has the service's constraints.
+        """
         if self._reported is not None or self.driver is None:
             return False
         author = self.driver.author
@@ -481,7 +493,9 @@ class HostedScheduler(Actor):
             ctx.set_timer(_REPORT, RECOUNT_US)
 
     def _report_wait(self, ctx: Context) -> None:
-        """If the batch has had nothing to do for a while, tell the master what for, until that stops this scheduler."""
+        """If the batch has been idle for a while, report to the master what it waits for, until the master stops this
+        scheduler.
+        """
         assert self.driver is not None
         batch = self.driver.author
         assert isinstance(batch, Batch)

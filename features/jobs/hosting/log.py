@@ -17,9 +17,13 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_CHUNKS
 
 BEGINS = 1
+"""The flag of a chunk that begins a transaction."""
 ENDS = 2
+"""The flag of a chunk that ends a transaction."""
 MIN_COMPACTION_BYTES = 8 << 10
-"""The transactions after the submission are compacted when they have twice the size of their result, plus this."""
+"""The least growth of a job's log before a compaction. The transactions after the submission are compacted when they
+have twice the size of their result, plus this.
+"""
 _TRANSACTION = msgspec.msgpack.Decoder(dict[str, bytes | None])
 
 
@@ -41,7 +45,7 @@ def chunks_of(changes: Mapping[str, bytes | None]) -> tuple[bytes, ...]:
 
 
 class JobLog:
-    """The state that results from a job's log, and the size of the log."""
+    """A job's write-ahead log in memory: the key-value state that results from it, and its size."""
 
     def __init__(self) -> None:
         self.state: dict[str, bytes] = {}

@@ -1,4 +1,5 @@
-"""The leader's part in `notify`: it passes the end of each job that has the label to its port `notices`.
+"""The leader's side of the key `notify`: passes the end of each job that has the label to the port `notices`, which
+sends mail.
 
 Nothing is stored, so a master that dies loses the notices that it has not delivered yet. None is sent twice.
 """
@@ -17,16 +18,19 @@ from mesos_actor.protocol.messages.jobs import SendNotice
 from mesos_actor.protocol.messages.registry import ClusterRecords, Command, FrameworkRecord, RemoveFramework
 
 PORT = local("notices")
+"""The address of the port that mails notices."""
 
 
 class Notifier:
-    """A part only of masters that have a mail program."""
+    """The part of a master that has a notice mailed when a job ends. Only masters with a mail program have
+    this part.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         term.operators.add_query(NOTIFY_QUERY, (self._answer, number_position))
 
     def _answer(self, _view: View, _match: Mapping[str, str], _after: int) -> list[Candidate]:
-        """A client only needs to see that the query exists."""
+        """Answer the query `notify` with no rows. A client only needs to see that the query exists."""
         return []
 
     @on_event("committed")

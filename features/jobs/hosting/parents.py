@@ -1,4 +1,5 @@
-"""Jobs that other jobs own. All follows from their labels, so a new leader goes on where the last one has stopped.
+"""The leader's rules for jobs that have a parent job. All state follows from the jobs' labels, so a new leader goes on
+where the last one has stopped.
 
 - A job is cancelled when its parent has ended.
 - A driver's workers get offers only together with the driver (scheduling/offers/workers.py), or while it runs. They
@@ -21,12 +22,15 @@ from mesos_actor.protocol.messages.registry import RemoveFramework
 from mesos_actor.protocol.task_state import CANCELLED
 
 CHECK_US = 500_000
+"""The interval at which jobs are checked against their parents."""
 MAX_REMOVALS = 100
-"""Removals that are being written at one time."""
+"""The most removals of child jobs that are being written at one time."""
 
 
 class Parents:
-    """Has a timer only while a job has a parent."""
+    """The part of the master that ends child jobs with their parents, and ties workers to their driver. It has a timer
+    only while a job has a parent.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._term = term

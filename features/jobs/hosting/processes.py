@@ -34,29 +34,37 @@ from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL, TRUSTED
 from mesos_actor.protocol.senders import Sender
 
 PORT = local("schedulers")
+"""The address of the port that starts and kills scheduler processes."""
 SHARED_PROCESSES = 2
-"""For each kind of job."""
+"""The number of scheduler processes that users share, for each kind of job."""
 SPLIT_INTO = 4
+"""The most new processes among which the jobs of a failed process are divided."""
 MAX_PROCESSES = 48
+"""The most scheduler processes that splits may lead to. At this limit, a process that fails is restarted as it is."""
 MAX_PROCESSES_OF_OWNER = 16
-"""With this many processes, or this many for one owner alone, a process that fails is restarted as it is."""
+"""The number of one owner's own processes from which a process that fails is restarted as it is, and not split."""
 MAX_STARTING = 3
-"""Processes that start at the same time. A start costs much CPU, and a leader that gets too little is deposed."""
+"""The most scheduler processes that start at the same time. A start costs much CPU, and a leader that gets too little
+is deposed.
+"""
 START_LIMIT_US = 10 * SECOND_US
-"""A process or a scheduler that takes longer to start no longer holds up the others."""
+"""The time after which a starting process or scheduler no longer holds up the start of others."""
 MAX_STARTING_SCHEDULERS = 32
-"""In one process. The owners of further jobs take turns."""
+"""The most schedulers that start at the same time in one process. The owners of further jobs take turns."""
 MIN_POLL_INTERVAL_MS = 2_000
+"""The shortest interval at which a scheduler process polls its master."""
 MISSED_POLLS = 30
+"""The missed polls after which a scheduler process with at most one owner is replaced."""
 MISSED_SHARED_POLLS = 10
-"""A process that has missed so many polls is replaced; sooner if it has the jobs of several owners."""
+"""The missed polls after which a scheduler process with the jobs of several owners is replaced."""
 IDLE_LIMIT_US = 90 * SECOND_US
-"""A process without jobs is stopped after this time, which is longer than the shortest period of a cron job."""
+"""The time after which a process without jobs is stopped. It is longer than the shortest period of a cron job."""
 MAX_RESTART_DELAY_US = 60 * SECOND_US
+"""The longest back-off before a scheduler or a process is restarted."""
 
 
 class Unstarted(NamedTuple):
-    """How many jobs wait for their schedulers in one process."""
+    """The counts of jobs in one process whose schedulers have not started yet: of one owner, and of all."""
 
     of_owner: int
     of_all: int
@@ -79,7 +87,7 @@ class Restart:
 
 @dataclass(slots=True, eq=False)
 class Assignment:
-    """A job in its process. `epoch` is 0 while the job has no scheduler."""
+    """The assignment of one job to a scheduler process. `epoch` is 0 while the job has no scheduler."""
 
     framework: FrameworkEntry
     process: SchedulerProcess
@@ -93,14 +101,16 @@ class Assignment:
 
 @dataclass(slots=True, eq=False)
 class SchedulerProcess:
-    """One process and its jobs. `token` is empty while the process does not run, and `address` until its first poll."""
+    """The master's record of one scheduler process and its jobs. `token` is empty while the process does not run, and
+    `address` until its first poll.
+    """
 
     number: int
     kind: JobKind
     principal: Principal
-    """That of the process's key."""
+    """The principal of the process's key."""
     sole_owner: Principal | None = None
-    """Set if it is the result of a split by job."""
+    """The owner of all its jobs, if the process is the result of a split by job."""
     has_failed: bool = False
     """Whether its process has failed, or the one from which it was split."""
     jobs: dict[Assignment, None] = field(default_factory=dict)
@@ -134,7 +144,9 @@ class SchedulerProcess:
 
 
 class SchedulerProcesses:
-    """Keeps one scheduler running for each job that was added."""
+    """The part of the master that supervises scheduler processes, and keeps one scheduler running for each job that was
+    added.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self.tables = term.tables
@@ -280,7 +292,7 @@ class SchedulerProcesses:
 
     @timer("process")
     def check(self, ctx: Context, number: str) -> None:
-        """Start or stop the process, and tell it of its jobs."""
+        """Start or stop the process, and send it its jobs."""
         process = self.processes[int(number)]
         if process.address:
             self._assign(ctx, process)

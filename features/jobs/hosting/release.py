@@ -20,7 +20,7 @@ from mesos_actor.protocol.senders import Sender
 
 
 class RestoreRelease:
-    """Handles ReleaseRestored."""
+    """The part of the master that handles ReleaseRestored, which lets the jobs of a restored backup run again."""
 
     def __init__(self, term: LeaderTerm) -> None:
         self._term = term

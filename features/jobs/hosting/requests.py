@@ -31,27 +31,33 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.rules import framework_error
 
 OPERATOR_FACTOR = 4
-"""The jobs of the cluster key may use this multiple of `max_registry_bytes_per_principal`."""
+"""The multiple of `max_registry_bytes_per_principal` that the jobs of the cluster key may use."""
 MAX_PENDING_BYTES = 32 << 20
-"""The size of one principal's submissions that wait for the registry."""
+"""The largest total size of one principal's submissions that wait for the registry."""
 SMALL_BYTES = 8 << 10
-"""Smaller submissions are limited by the number of pending operations only, which is cheaper to check."""
+"""The size below which a submission is limited only by the number of pending operations, which is cheaper to check."""
 MAX_UNSTARTED_OF_OWNER = 64
-"""While this many batches of one owner wait for their schedulers, that owner's next submission has to wait."""
+"""The most batches of one owner that wait for their schedulers. At this limit, the owner's next submission
+has to wait.
+"""
 MAX_UNSTARTED = 256
-"""With this many of all owners in one process, or if the leader is behind, each owner may have only one."""
+"""The number of unstarted batches in one process from which each owner may have only one. The same holds while the
+leader is behind.
+"""
 
 
 class LogArchive(Protocol):
-    """An extension that has the logs which the registry has dropped."""
+    """The interface of a master's extension that serves the job logs which the registry has dropped."""
 
     def read_log(self, ctx: Context, sender: Address, message: ReadJob) -> bool:
-        """Return whether it will call `Jobs.answer_read`."""
+        """Begin to read a job's log. Returns whether the archive will call `Jobs.answer_read`."""
         ...
 
 
 class Jobs:
-    """Handles SubmitJob, ReadJob and WriteJob."""
+    """The part of the master that stores submitted jobs, and reads and writes their logs: SubmitJob, ReadJob and
+    WriteJob.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self.tables = term.tables

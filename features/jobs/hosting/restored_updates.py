@@ -1,4 +1,4 @@
-"""Chooses which news of the time before a restore reaches a batch's driver, and in which order.
+"""Chooses which status updates from before a restore reach a batch's driver, and in which order.
 
 The choice is made before the driver sees an update, because the driver would take an old end for that of a newer task
 with the same id, and would break a gang whose other hosts have yet to report.
@@ -19,7 +19,9 @@ from mesos_actor.protocol.task_state import TaskState
 
 
 class RestoredUpdates:
-    """Its methods yield lazily: deliver each status before taking the next."""
+    """A filter for the status updates that a batch gets after a restore from a backup. Its methods yield lazily:
+    deliver each status before taking the next.
+    """
 
     def __init__(self, batch: Batch) -> None:
         self._batch = batch
@@ -57,7 +59,9 @@ class RestoredUpdates:
                 yield end
 
     def _awaits_first_rank(self, end: Status) -> bool:
-        """A rank that its own scheduler has stopped says nothing of its gang: a Slurm job's nodes end so on success."""
+        """Whether a rank's end must wait for that of its gang's first rank. A rank that its own scheduler has stopped
+        says nothing of its gang: a Slurm job's nodes end so on success.
+        """
         state = self._batch.state
         name, index = find_instance(state, end.task_id)
         group = state.groups[name]

@@ -26,8 +26,11 @@ from mesos_actor.protocol.messages.jobs import AssignJobs, PollJobs, SchedulerEn
 from mesos_actor.protocol.senders import Sender
 
 POLL_INTERVAL_US = 2 * SECOND_US
-"""Until the master has named another, and while there are ends to report."""
+"""The interval at which a scheduler process polls its master, until the master has named another, and while there are
+ends to report.
+"""
 STOP_DELAY_US = 100_000
+"""The delay before a scheduler that is no longer assigned is stopped, in case it is about to report its own end."""
 _STOP = "stop:"
 
 OtherKinds = Mapping[str, Callable[[Any], BuiltInFramework]]
@@ -64,7 +67,9 @@ def _make_batch(data: Any) -> Batch:
 
 
 class SchedulerRunner(Actor):
-    """Polls `master` with `token`. The master restarts failed schedulers by assigning them again."""
+    """The actor that polls `master` with `token`, and runs the job schedulers that the master assigns to this process.
+    The master restarts failed schedulers by assigning them again.
+    """
 
     def __init__(self, master: Address, token: str, make_schedule: MakeSchedule, other_kinds: OtherKinds) -> None:
         self._master = master

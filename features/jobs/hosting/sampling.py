@@ -1,4 +1,4 @@
-"""The leader's part of autoscaling: finds the tasks that a service may ask for its number, and gathers their answers.
+"""The leader's side of autoscaling: finds the tasks that a service may ask for their load, and gathers their answers.
 
 It opens no connection and runs nothing itself. Nothing is stored, since the scheduler asks again at its interval.
 """
@@ -23,12 +23,13 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.gauges import MAX_VALUE, gauge_error
 
 MAX_SAMPLES = 100
-"""Of more tasks, so many are drawn at random and stand for all."""
+"""The most tasks that are asked for their load. Of more tasks, this many are drawn at random and stand for all."""
 TRANSIT_US = 3 * SECOND_US
-"""How much longer than a probe may take the leader waits for its result."""
+"""How long the leader waits for a probe's result beyond the probe's own timeout."""
 RECOVERY_US = 30 * SECOND_US
-"""For this long, a new leader expects that the agents which it has not heard from have tasks to ask."""
+"""How long a new leader assumes that the agents which have not registered yet have tasks to ask."""
 TIMER = "samples:"
+"""The prefix, before a service's id, of the timer that ends a round of samples."""
 
 
 class _Round(msgspec.Struct):
@@ -50,7 +51,9 @@ class _Round(msgspec.Struct):
 
 
 class Sampling:
-    """Has at most one round of samples for each service."""
+    """The part of the master that collects load samples from tasks for autoscaled services. It has at most one round of
+    samples for each service.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._tables = term.tables
@@ -105,7 +108,9 @@ class Sampling:
         return tasks
 
     def _find_job(self, service: FrameworkEntry, name: str) -> FrameworkEntry:
-        """A job that the service's owner may not read is refused like an unknown one. Raises InvalidInput."""
+        """Return the job with this id, number or name. A job that the service's owner may not read is refused like an
+        unknown one. Raises InvalidInput.
+        """
         frameworks = self._cluster.frameworks
         owner = service.info.principal
         if name in frameworks:
@@ -123,7 +128,9 @@ class Sampling:
         return jobs[0]
 
     def _named(self, service: FrameworkEntry, name: str) -> list[FrameworkEntry]:
-        """Anybody can choose a name, so only the jobs of the service's owner count, and else those of its role."""
+        """Return the jobs with this name. Anybody can choose a name, so only the jobs of the service's owner count, and
+        else those of its role.
+        """
         candidates = map(self._cluster.frameworks.get, self._cluster.framework_index.named(dns_name(name)))
         jobs = [job for job in candidates if job is not None and job.info.name == name]
         own = [job for job in jobs if job.info.principal == service.info.principal]

@@ -19,12 +19,15 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 SUBMISSION = "submission"
 """The key of the Submission in a job's state."""
 MAX_RECORDED_SPEC_BYTES = MAX_KEPT_BYTES - 1_024
+"""The largest spec that a scheduler can persist in one record."""
 MIN_FAILOVER_TIMEOUT_MS = 600_000
-"""Each change of leader restarts the schedulers, which must not end their tasks."""
+"""The shortest failover timeout of a submitted job. Each change of leader restarts the schedulers, which must not end
+their tasks.
+"""
 
 
 class Submittable(Protocol):
-    """What a submission needs of the job's scheduler; see `BuiltInFramework`."""
+    """The interface that a submission needs from the job's scheduler; see `BuiltInFramework`."""
 
     name: str
     addition: str
@@ -43,7 +46,7 @@ class Submission(msgspec.Struct, frozen=True, omit_defaults=True):
     has_new_defaults: bool = False
     """Set by `message`, because 0.6 would give a submission without it other defaults."""
     release: str = ""
-    """Set by `message`, if `spec` has a key that is new in that release."""
+    """The release that the job needs. Set by `message`, if `spec` has a key that is new in that release."""
 
     def info(self, own: FrameworkInfo) -> FrameworkInfo:
         """Return the job's FrameworkInfo, given the scheduler's own."""

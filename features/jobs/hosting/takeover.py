@@ -18,7 +18,9 @@ from mesos_actor.protocol.senders import Sender
 
 
 class Takeovers:
-    """Handles TakeOverJob. The registry decides, since the access table may change before the commit."""
+    """The part of the master that handles TakeOverJob, which gives a job a new owner. The registry decides, since the
+    access table may change before the commit.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._term = term

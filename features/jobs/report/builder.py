@@ -1,7 +1,7 @@
 """Builds the report of a job from three sources, any of which may lack something.
 
 - A batch's records say how each instance stands, and which task was its last, or why its launch was refused.
-- The history has how the tasks ended and what they used. It hears of an end a second late, and may be full or off.
+- The history has how the tasks ended and what they used. It learns of an end a second late, and may be full or off.
 - The leader has the newest tasks, at once.
 
 A cause is taken only from the very task that the records name. Without records, the report speaks of tasks and not of
@@ -41,10 +41,15 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_EXAMPLES = 5
+"""The most instances that a report names for one group of failures."""
 MAX_TEXT_CHARS = 200
+"""The most characters that a report shows of a message or another line of text."""
 MAX_SAMPLES = 1_000
+"""The most failed tasks whose errors are read, for a job that is no service."""
 MAX_SERVICE_SAMPLES = 20
-"""The failed tasks whose errors are read. The crashes of a service repeat themselves, and nobody reruns them."""
+"""The most failed tasks of a service whose errors are read. The crashes of a service repeat themselves, and nobody
+reruns them.
+"""
 _UNFINISHED: dict[InstanceState, str] = {
     "cancelled": "",
     "skipped": "stopped or left out because of another failure",
@@ -54,7 +59,7 @@ _UNFINISHED: dict[InstanceState, str] = {
 
 
 class Sources(NamedTuple):
-    """What a report is made from."""
+    """The data from which a job's report is built."""
 
     attempts: Sequence[JobRow]
     """The job and its reruns, oldest first."""
@@ -65,15 +70,19 @@ class Sources(NamedTuple):
     """The tasks that the leader has."""
     origin: Origin
     command: str = ""
-    """That of the newest task, for a job whose origin knows none."""
+    """The command of the newest task, for a job whose origin knows none."""
     gaps: Sequence[str] = ()
     """A sentence for each source that could not be read."""
     is_of_another_user: bool = False
-    """Then no rerun is suggested, because it would give that user's command the reader's rights."""
+    """Whether the job is another user's. Then no rerun is suggested, because it would give that user's command the
+    reader's rights.
+    """
 
 
 class ReportBuilder:
-    """Ask for `wanted_samples`, look at those tasks, and call `build`. Without samples, the report only lacks lines."""
+    """The builder of a job's report. Call `wanted_samples`, read the errors of those tasks, and call `build`. Without
+    samples, the report only lacks lines.
+    """
 
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
@@ -152,7 +161,9 @@ class ReportBuilder:
         )
 
     def _decisive_attempt(self) -> JobRow:
-        """A rerun of some of the failures may finish, while the job as a whole has still failed."""
+        """Return the attempt whose state is that of the whole job. A rerun of some of the failures may finish, while
+        the job as a whole has still failed.
+        """
         if live := [job for job in self._sources.attempts if not has_ended(job)]:
             return max(live, key=lambda job: (state_of(job) == "running", job["number"]))
         if state_of(self._job) != "finished":
@@ -198,7 +209,9 @@ class ReportBuilder:
         )
 
     def _describe_unfinished(self, state: InstanceState) -> FailureGroup:
-        """These get no command of their own, since they may need the results of those that have failed."""
+        """Describe the unfinished instances in this state. They get no rerun command of their own, since they may need
+        the results of those that have failed.
+        """
         parts = self._in_state(state)
         first = islice(((part, index) for part in parts for index in part.indexes), MAX_EXAMPLES)
         return FailureGroup(

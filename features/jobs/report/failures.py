@@ -20,12 +20,17 @@ from mesos_actor.protocol.resources.text import size_text
 from mesos_actor.protocol.task_state import Reason
 
 MAX_GROUPS = 12
+"""The most groups of failed tasks in a report."""
 MAX_LINE_CHARS = 300
+"""The most characters that are kept of a task's last line of errors."""
 MIN_ITEM_CHARS = 4
-"""A shorter item may well be a word of the error's own text."""
+"""The shortest item of `each` that is removed from an error before errors are compared. A shorter item may well be a
+word of the error's own text.
+"""
 TAIL_BYTES = 4_096
 """How much of the end of an error file is searched for the last line."""
 NOT_READ = "last lines not read"
+"""The remark on failed tasks whose errors were not sampled."""
 
 _COLOUR = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 _AFTERWORD = re.compile(r"srun: error: .*: tasks? \d|Execution halted$|Node\.js v\d")
@@ -40,14 +45,14 @@ _VARYING = re.compile(
 
 
 class TaskKey(NamedTuple):
-    """A rerun uses the ids of the tasks before it again."""
+    """The key of a task across a job's reruns. A task's id is not enough, because a rerun uses the same ids again."""
 
     framework_id: str
     task_id: str
 
 
 class Cause(NamedTuple):
-    """Why a task has failed, as far as the cluster knows."""
+    """The cause of a task's failure, as far as the cluster knows it."""
 
     text: str
     needs_line: bool = False
@@ -67,7 +72,7 @@ class FailedTask(NamedTuple):
 
 
 class Sample(NamedTuple):
-    """What was found out about one failed task."""
+    """The details that were read about one failed task for a job's report."""
 
     line: str = ""
     """Its last line of errors; empty if it wrote none."""
@@ -78,7 +83,7 @@ class Sample(NamedTuple):
 
 
 class AlikeTasks(NamedTuple):
-    """Tasks that have failed in the same way. `line` is that of the first."""
+    """A group of tasks that have failed in the same way. `line` is the first task's last line of errors."""
 
     cause: Cause
     line: str
@@ -142,7 +147,9 @@ def group_failures(tasks: Sequence[FailedTask], samples: Mapping[TaskKey, Sample
 
 
 def _merge_smallest(ordered: Sequence[AlikeTasks]) -> list[AlikeTasks]:
-    """The small groups lose their lines first, and only then their causes."""
+    """Merge the smallest groups of failures until MAX_GROUPS remain. The small groups lose their lines first, and only
+    then their causes.
+    """
     merged: dict[Cause, AlikeTasks] = {}
     for group in ordered[MAX_GROUPS // 2 :]:
         if group.cause in merged:

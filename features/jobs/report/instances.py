@@ -1,4 +1,4 @@
-"""How each instance of a batch stands after all reruns.
+"""Computes the state of each instance of a batch after all reruns.
 
 The schedulers' records decide that, and not the tasks: the records are complete and never late, and they also know the
 instances that have no task. An instance belongs to the newest attempt of the job that was to run it.
@@ -21,8 +21,9 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import JobRow
 
 InstanceState = Literal["finished", "failed", "cancelled", "skipped", "stopped", "not started", "not needed", "open"]
-"""`stopped`: the job ended after the instance's launch. `not needed`: it waited for a failure that did not occur.
-`open`: it waits or runs."""
+"""The state of a batch's instance in a report. `stopped`: the job ended after the instance's launch. `not needed`: it
+waited for a failure that did not occur. `open`: it waits or runs.
+"""
 _STATE_OF_RECORD: dict[str, InstanceState] = {
     "done": "finished",
     "failed": "failed",
@@ -41,7 +42,7 @@ class BatchLog(NamedTuple):
 
 
 class InstanceRange(NamedTuple):
-    """Instances of one group that stand alike, and the attempt of the job that they belong to."""
+    """A range of one group's instances that are in the same state, with the attempt of the job that they belong to."""
 
     job: JobRow
     group: TaskSpec
@@ -80,7 +81,9 @@ def newest_instances(logs: Sequence[BatchLog]) -> list[InstanceRange]:
 
 
 def _chosen_instances(log: BatchLog) -> Iterator[InstanceRange]:
-    """A batch records the instances that it is not to run as done, so those are left out."""
+    """Yield the instances that this attempt was to run. A batch records the instances that it is not to run as done, so
+    those are left out.
+    """
     records = Records(log.spec.row(), log.kept)
     needless = _needless_groups(log)
     for group in log.spec.task:
@@ -92,7 +95,9 @@ def _chosen_instances(log: BatchLog) -> Iterator[InstanceRange]:
 
 
 def _unfinished_leftovers(log: BatchLog) -> Iterator[InstanceRange]:
-    """The oldest known attempt may be a rerun itself. Then only its leftovers tell what else has not finished."""
+    """Yield the instances that a rerun has left unfinished. The oldest known attempt may be a rerun itself. Then only
+    its leftovers tell what else has not finished.
+    """
     left = defaultdict[str, set[int]](set)
     for leftover in read_leftovers(log.kept, sum(group.instances for group in log.spec.task)):
         left[leftover.group].update(leftover.indexes())

@@ -1,4 +1,4 @@
-"""Tells a user how often the cluster has stopped the tasks of a batch, and why."""
+"""The texts that say how often the cluster has interrupted the tasks of a batch, and why."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a report says differently for each way of submitting a job. Slurm's jobs have a subclass."""
+"""The parts of a job's report that depend on how the job was submitted. Slurm's jobs have a subclass."""
 
 from __future__ import annotations
 
@@ -20,13 +20,14 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_COMMANDS = 3
+"""The most groups of a batch whose commands a report shows."""
 
 Selection = Mapping[str, Collection[int]]
 """Instances: the indexes in each group."""
 
 
 class NewLimits(NamedTuple):
-    """What a rerun should ask for; 0: as before."""
+    """The raised limits that a report suggests for a rerun; 0: as before."""
 
     mem_mib: int = 0
     time_limit_s: int = 0
@@ -38,7 +39,9 @@ def rerun_command(job: JobRow) -> str:
 
 
 class Origin:
-    """A job of `submit` or `apply`. `spec` is None unless the job is a batch whose definition the reader has."""
+    """The source of a report's command, error files and rerun commands, for a job of `submit` or `apply`. `spec` is
+    None unless the job is a batch whose definition the reader has.
+    """
 
     def __init__(self, job: JobRow, spec: BatchSpec | None) -> None:
         self.job = job

@@ -12,30 +12,30 @@ from mesos_actor.protocol.durations import brief_text, exact_text
 from mesos_actor.protocol.resources.text import printable_text, size_text
 
 MAX_COMMAND_CHARS = 2_000
-"""A longer command for a rerun is only in the JSON."""
+"""The longest rerun command in the text of a report. A longer command is only in the JSON."""
 
 
 class TaskTotals(Struct, frozen=True):
     """Sums over all tasks of a job that the history has. Every attempt is a task."""
 
     tasks: int = 0
-    """How many there are."""
+    """The number of tasks."""
     ended: int = 0
-    """Those that have ended."""
+    """The number of tasks that have ended."""
     finished: int = 0
-    """Those that have finished."""
+    """The number of tasks that have finished."""
     failed: int = 0
-    """Those that have failed. Requeues do not count."""
+    """The number of tasks that have failed. Requeues do not count."""
     first_end_us: int = 0
-    """When the first one ended."""
+    """When the first task ended."""
     cpu_time_ms: float = 0
     """The CPU time that the ended tasks have used."""
     gpu_time_ms: float = 0
-    """How long their GPUs have computed."""
+    """How long the GPUs of the ended tasks have computed."""
     held_cpu_ms: float = 0
     """The CPU time that the measured tasks could have used within their requests."""
     held_gpu_ms: float = 0
-    """Likewise for GPUs."""
+    """The GPU time that the measured tasks could have used within their requests."""
     lost_processes: int = 0
     """The ended tasks in which single processes were killed for lack of memory."""
     lost_process_example: str = ""
@@ -43,24 +43,24 @@ class TaskTotals(Struct, frozen=True):
 
 
 class GroupUse(Struct, frozen=True):
-    """What the ended tasks of one group have used, beside their common resource request."""
+    """The memory and time that the ended tasks of one group have used, beside their common resource request."""
 
     group: str
     """The name of the group or the sidecar."""
     tasks: int
-    """How many have run and ended, with or without success."""
+    """How many tasks have run and ended, with or without success."""
     mem_bytes: int
-    """The memory that each asked for."""
+    """The memory that each task asked for."""
     median_bytes: int | None
     """The median of their peaks of memory, if any was measured."""
     largest_bytes: int | None
-    """The largest peak."""
+    """The largest peak of memory."""
     time_limit_ms: int
-    """The time limit of each; 0: none."""
+    """The time limit of each task; 0: none."""
     median_ms: int
     """The median of their running times."""
     longest_ms: int
-    """The longest time."""
+    """The longest running time."""
 
 
 class NamedInstance(Struct, frozen=True):
@@ -79,28 +79,32 @@ class NamedInstance(Struct, frozen=True):
 
 
 class FailureGroup(Struct, frozen=True, kw_only=True):
-    """Instances that have not finished, for one cause. In a report without `instances`, these are failed tasks."""
+    """A group of a job's instances that have not finished, all for the same cause. In a report without `instances`,
+    these are failed tasks.
+    """
 
     state: str
     """`failed`, `cancelled`, `skipped`, `stopped` or `not started`."""
     count: int
-    """How many there are."""
+    """The number of instances in the group."""
     cause: str
-    """Such as `exit status 1` or `time limit of 1h`."""
+    """The cause, such as `exit status 1` or `time limit of 1h`."""
     last_line: str = ""
-    """The last line of errors of the first. Those of the others differ at most in numbers, paths and items."""
+    """The first instance's last line of errors. Those of the others differ at most in numbers, paths and items."""
     remark: str = ""
     """Says if those lines differ, or why they are not known."""
     examples: list[NamedInstance]
-    """The first few."""
+    """The first few instances of the group."""
     indexes: str = ""
-    """All of them, as `submit --again --indexes` takes them; for `sbatch`, as `--array` does."""
+    """All instances of the group, as `submit --again --indexes` takes them; for `sbatch`, as `--array` does."""
     rerun: str = ""
     """The command that runs just these again, once the job has ended."""
 
 
 class JobReport(Struct, frozen=True, kw_only=True):
-    """What has become of a job, with all its reruns. `str()` gives the text for people."""
+    """The report of a job with all its reruns: its state, its failures and its use of resources. `str()` gives the text
+    for people.
+    """
 
     number: int
     """The number of the job's newest attempt; of a cron job, that of its latest run."""
@@ -124,7 +128,7 @@ class JobReport(Struct, frozen=True, kw_only=True):
     failures: list[FailureGroup]
     """What has not finished, by cause."""
     rerun: str
-    """The command that runs all of that again."""
+    """The command that runs all unfinished instances again."""
     totals: TaskTotals
     """Sums over the tasks."""
     uses: list[GroupUse]

@@ -1,4 +1,4 @@
-"""What the history adds up over all tasks of a job: the one row of its query `sums`."""
+"""The sums that the history computes over all tasks of a job: the one row of its query `sums`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mesos_actor.protocol.rows.jobs import Interruptions
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 MAX_USES = 10
-"""The history sends one more if it has more."""
+"""The most groups whose use of resources a report shows. The history sends one more if it has more."""
 LIMIT_CAUSES: dict[str, str] = {
     Reason.CONTAINER_LIMITATION_MEMORY: "out of memory",
     Reason.CONTAINER_LIMITATION_DISK: "out of disk space",
@@ -21,7 +21,7 @@ LIMIT_CAUSES: dict[str, str] = {
 
 
 class Ending(Struct, frozen=True, array_like=True):
-    """Tasks that have ended in the same way, and without success. A resource request is 0 if it is not known."""
+    """A set of tasks that have ended without success in the same way. A resource request is 0 if it is not known."""
 
     framework_id: str
     state: str
@@ -33,7 +33,7 @@ class Ending(Struct, frozen=True, array_like=True):
 
 
 class TaskSums(Struct, frozen=True):
-    """With the defaults, the history has nothing."""
+    """The history's sums over all tasks of one job. The defaults mean that the history has no task."""
 
     totals: TaskTotals = TaskTotals()
     endings: tuple[Ending, ...] = ()

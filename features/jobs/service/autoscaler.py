@@ -27,21 +27,24 @@ from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.jobs import ScaleDecision, Scaling
 
 DECISION = "scale-decision"
+"""The record key of the autoscaler's latest decision."""
 GAP_INTERVALS = 3
-"""Complete readings that are further apart begin `down_after` anew."""
+"""The longest gap between complete readings, in intervals. A longer gap begins `down_after` anew."""
 LOAD_STEPS = 10
-"""Loads are compared in so many steps of `per_copy`, so that noise does not undo the spread over hosts."""
+"""The number of steps of `per_copy` in which loads are compared, so that noise does not undo the spread over hosts."""
 STARVED_US = 10_000_000
-"""An update that has launched no replacement for this long, while instances wait for a host, lacks capacity."""
+"""The time without a launched replacement after which an update counts as lacking capacity, if instances wait for a
+host.
+"""
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """The combined number of the tasks that have answered, and why another has not."""
+    """One reading of a service's load: the combined value of the tasks that have answered, and why another has not."""
 
     value_milli: int | None
     error: str = ""
     loads_milli: dict[TaskId, int] = {}
-    """The number of each task that has answered, if those are the service's own instances."""
+    """The load of each task that has answered, if those are the service's own instances."""
 
 
 class _Need(NamedTuple):
@@ -50,7 +53,7 @@ class _Need(NamedTuple):
 
 
 class Autoscaler:
-    """Turns readings into the number of instances of `state`."""
+    """The controller that turns load readings into the number of instances of the service `state`."""
 
     def __init__(self, state: DesiredService, kept: Mapping[str, bytes], persist: Callable[[str, bytes], None]) -> None:
         self._state = state
@@ -143,8 +146,9 @@ class Autoscaler:
         self._empty_at_ceiling = len(state.empty_slots(now_us))
 
     def _is_update_running(self) -> bool:
-        """An update lasts until all wanted instances are healthy, so wanting more than fit would make a good one
-        fail."""
+        """Whether an update is under way. An update lasts until all wanted instances are healthy, so wanting more than
+        fit would make a good one fail.
+        """
         state = self._state
         awaits_last_instances = state.is_updating and state.former is not None
         return (bool(state.behind) or awaits_last_instances) and not state.trial.stopped
@@ -162,7 +166,9 @@ class Autoscaler:
         return trial.since_us > 0 and not trial.failures
 
     def _count_waiting_canaries(self) -> int:
-        """Canaries hold their capacity until they are promoted, so they cannot use the same capacity in turn."""
+        """Count the canaries that are not launched yet. Canaries hold their capacity until they are promoted, so they
+        cannot use the same capacity in turn.
+        """
         if not self._state.trial.needs_promotion:
             return 0
         return sum(not (successor.task_id or successor.is_alone) for successor in self._state.successors())

@@ -7,13 +7,17 @@ import msgspec
 from mesos_actor.protocol.ids import TaskId
 
 HOUR_US = 3_600 * 1_000_000
+"""One hour, the period by which crashes are counted."""
 DAY_HOURS = 24
+"""The number of hours for which crashes are remembered."""
 FREQUENT_CRASHES = 3
-"""So many crashes of one version within an hour are a problem."""
+"""The number of crashes of one version within an hour that counts as a problem."""
 
 
 class Crash(msgspec.Struct, array_like=True, frozen=True):
-    """An instance that had started has exited unasked, or was killed by its health check."""
+    """The record of one crash: a service's instance that had started has exited unasked, or was killed by its health
+    check.
+    """
 
     at_us: int
     task_id: TaskId
@@ -21,7 +25,7 @@ class Crash(msgspec.Struct, array_like=True, frozen=True):
 
 
 class CrashLog(msgspec.Struct, array_like=True):
-    """The crashes of all instances, persisted under `crashes`."""
+    """The recent crashes of all instances of a service, persisted under `crashes`."""
 
     by_hour: dict[int, int] = {}
     """The hour since 1970 -> its crashes. Has at most DAY_HOURS entries."""

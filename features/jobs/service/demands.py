@@ -1,4 +1,4 @@
-"""What a service asks of the master: offers for its missing instances, and the capacity of those that are down. Pure.
+"""A service's demands to the master: offers for its missing instances, and kept capacity for those that are down. Pure.
 
 An instance that has run owns its capacity (instances.py: `OwnRoom`), and its next task is a **replacement**, which goes
 before the queue. So does the successor of a running instance. A new or added instance waits its turn. A service that
@@ -24,14 +24,17 @@ from mesos_actor.protocol.messages.values import Demand, KeptRoom
 from mesos_actor.protocol.resources.bundle import Resources, port_resources
 
 MAX_DEMAND_HOMES = 10
-"""Agents of volumes that one demand names. The other instances follow once those run."""
+"""The most agents with volumes that one demand names. The other instances follow once those run."""
 MAX_IGNORED_TASKS = 100
-"""With more tasks being replaced at once, the master does not count the service's relations."""
+"""The most tasks under replacement that a demand tells the master to ignore. With more tasks being replaced at once,
+the master does not count the service's relations.
+"""
 
 
 class ServiceDemands:
-    """The demands and kept capacity of one moment. `homes` are the agents of the instances' volumes, and `mount_homes`
-    those of the volumes in `mounts`."""
+    """A snapshot of a service's demands for offers, and of the capacity that the master is to keep for it. `homes` are
+    the agents of the instances' volumes, and `mount_homes` those of the volumes in `mounts`.
+    """
 
     def __init__(self, state: MovableService, homes: Mapping[int, AgentId], mount_homes: Mapping[str, AgentId]) -> None:
         self._state = state
@@ -96,8 +99,9 @@ class ServiceDemands:
         return [*capacities, *self._capacity_for_rollback()]
 
     def _capacity_for_rollback(self) -> Iterator[KeptRoom]:
-        """While a stop-first update to a smaller version may still fail, the rest of each instance's old capacity is
-        kept."""
+        """Yield the capacity to keep for a rollback. While a stop-first update to a smaller version may still fail, the
+        rest of each instance's old capacity is kept.
+        """
         state = self._state
         if not state.is_updating or state.replaces_first():
             return
@@ -146,7 +150,9 @@ class ServiceDemands:
     def _demands_of(
         self, version: Version, instances: list[Copy], *, is_replacement: bool
     ) -> Iterator[tuple[Demand, Sequence[Constraint]]]:
-        """An instance with a volume asks only for the host of that volume."""
+        """The demands for these instances of one version. An instance with a volume asks only for the host of that
+        volume.
+        """
         spec = self._state.spec
         demand = Demand(
             Role(spec.role), version.shape, 0, picked_ports=version.spec.picked_ports, is_replacement=is_replacement

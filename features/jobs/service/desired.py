@@ -1,4 +1,4 @@
-"""What operators want of a service: its versions, the number of its instances, and the course of an update. Pure."""
+"""The desired state of a service: its versions, the number of its instances, and the course of an update. Pure."""
 
 from __future__ import annotations
 
@@ -24,17 +24,21 @@ from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_REVISIONS = 10
-"""The latest versions, to which `rollback --to` can return."""
+"""The number of latest versions to which `rollback --to` can return."""
 SEASONED_US = 24 * 3_600 * 1_000_000
-"""A version that breaks down later than this after its rollout still counts as good."""
+"""The time after its rollout from which a version still counts as good if it breaks down."""
 MAX_EXCUSED = 1_000
+"""The most unhealthy slots that a rollout lists in `Trial.excused`."""
 GOOD = "good"
+"""The outcome of a revision whose rollout has succeeded."""
 FAILED = "failed"
+"""The outcome of a revision whose rollout has failed."""
 ROLLED_BACK = "rolled back"
+"""The outcome of a revision that an operator has rolled back from."""
 
 
 class Revision(msgspec.Struct, array_like=True):
-    """A version in the history, persisted under `revision/` and its number modulo MAX_REVISIONS."""
+    """A version in a service's history, persisted under `revision/` and its number modulo MAX_REVISIONS."""
 
     number: int
     spec: ServiceSpec
@@ -46,7 +50,9 @@ class Revision(msgspec.Struct, array_like=True):
 
 
 class DesiredService(ServiceInstances):
-    """Carries out operators' requests. They take effect at the next `advance`."""
+    """The layer of a service's state that carries out operators' requests, such as apply, scale and rollback. The
+    requests take effect at the next `advance`.
+    """
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
@@ -217,7 +223,9 @@ class DesiredService(ServiceInstances):
         self._record_revision(abandoned, ROLLED_BACK)
 
     def _return_to(self, target: Version, trial: Trial, is_proven: bool) -> None:
-        """The number of instances is no part of a version. Only instances that the undone update was to remove stay."""
+        """Begin the rollout of an earlier version. The number of instances is no part of a version. Only instances that
+        the undone update was to remove stay.
+        """
         spec = target.spec.with_instances(max(self.spec.instances, self.kept_instances))
         self._begin_rollout(Version(target.number, spec), trial, is_proven)
         for instance in self.slots():
@@ -228,7 +236,7 @@ class DesiredService(ServiceInstances):
     # -- the number of instances ---------------------------------------------------------------------------------------
 
     def cover(self, hosts: Mapping[AgentId, bool]) -> None:
-        """Have a slot for each of these agents, which are given with whether they take new tasks."""
+        """Keep one slot for each of these agents. `hosts` says for each whether it takes new tasks."""
         self.hosts = hosts.keys() - self.draining.keys()
         closed = {agent_id for agent_id, is_open in hosts.items() if not is_open}
         if closed != self.closed_hosts:
@@ -257,7 +265,7 @@ class DesiredService(ServiceInstances):
             raise InvalidInput(f"{self.spec.name} has an instance on every host; change its constraints, or every_host")
 
     def set_instances(self, instances: int) -> None:
-        """Have this valid number of instances."""
+        """Set the wanted number of instances, which must be valid."""
         self._change_service(replace(self.spec, instances=instances))
 
     @property
@@ -392,8 +400,9 @@ class DesiredService(ServiceInstances):
         return spec.scale_down == SPREAD and not spec.volumes and (spec.placement == SPREAD or bool(self.loads))
 
     def _busiest_first(self, instances: Iterable[Copy]) -> list[Copy]:
-        """An instance whose load is not known may be busy. Instances with equal loads are spread, and with GROUP_BY all
-        are."""
+        """Sort instances by their load, the highest first. An instance whose load is not known may be busy. Instances
+        with equal loads are spread, and with GROUP_BY all are.
+        """
 
         def idleness(instance: Copy) -> float:
             return -self.loads.get(instance.task_id, math.inf)

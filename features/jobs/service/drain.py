@@ -27,7 +27,7 @@ PLACEMENT_US = 5_000_000
 
 
 class MovableService(ServiceState):
-    """The state of a service, including the instances that are being moved."""
+    """The layer of a service's state that moves instances off draining agents."""
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
@@ -82,7 +82,9 @@ class MovableService(ServiceState):
         return [Missing(self.version_for(seekers[0]), seekers[:1], self._launch)]
 
     def note_capacity(self, instance: Copy, agent_id: AgentId) -> None:
-        """An offer has shown capacity for a `stop-first` instance. That capacity is kept while the instance stops."""
+        """Record that an offer has shown capacity for a `stop-first` instance. That capacity is kept while the instance
+        stops.
+        """
         self.task_with_capacity = instance.task_id
         instance.room = OwnRoom(agent_id)
         self._persist(instance)

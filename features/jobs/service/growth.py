@@ -1,4 +1,5 @@
-"""Gets what a new version needs in addition on a volume's host, before an update stops the instance there. Pure.
+"""Secures the additional resources that a service's new version needs on a volume's host, before an update stops the
+instance there. Pure.
 
 The service asks for an offer of the difference, so quotas and turns apply as to any replacement. What was offered is
 then kept as `Copy.growth`, until the instance's next task is launched.
@@ -19,7 +20,9 @@ from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resource, Resources, port_resources
 
 SMALLEST = Resources.of(disk=1)
-"""Is asked for if only ports or constraints change, since only an offer shows whether the host suits them."""
+"""The resources that are asked for if only ports or constraints change, since only an offer shows whether the host
+suits them.
+"""
 
 
 class _Need(NamedTuple):
@@ -34,8 +37,9 @@ class _Need(NamedTuple):
 
 
 class GrowingInstances:
-    """The instances that the update would stop next, and for whose new version no free capacity has been offered
-    yet."""
+    """The instances that a service's update would stop next, and that still wait for an offer of their new version's
+    additional resources.
+    """
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state

@@ -1,4 +1,5 @@
-"""The hosts that a service with `every_host` belongs on. Pure. (Kubernetes: DaemonSet; Nomad: system jobs)
+"""Finds the hosts on which a service with `every_host` must run an instance. Pure. (Kubernetes: DaemonSet; Nomad:
+system jobs)
 
 Offers cannot tell: a full host makes none, and it should show as a missing instance. So the scheduler lists the agents.
 """
@@ -24,7 +25,7 @@ _CLOSED = ("cordoned", "draining", "drained", "down")
 
 
 class MatchingHosts:
-    """Reads the list of agents again and again, a page at a time."""
+    """A poller that lists the agents, a page at a time, to find those that a service with `every_host` belongs on."""
 
     def __init__(self) -> None:
         self.ask_at_us = 0

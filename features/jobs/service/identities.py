@@ -26,8 +26,9 @@ _KEY = "identity/"
 
 
 class InstanceIdentities:
-    """An identity stays until its instance is placed elsewhere, so that the peers can restart while its host is
-    gone."""
+    """The persisted hosts and ports of a service's instances with volumes. An identity stays until its instance is
+    placed elsewhere, so that the peers can restart while its host is gone.
+    """
 
     def __init__(self, state: ServiceState, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None]):
         self._state = state
@@ -36,7 +37,7 @@ class InstanceIdentities:
         self._identities = {identity.index: identity for identity in stored}
 
     def declaration(self) -> Identities:
-        """Return what the leader is told."""
+        """Return the identities as they are declared to the leader."""
         state = self._state
         identities = [self._identities[index] for index in sorted(self._identities)]
         members = tuple(identity for identity in identities if identity.index in state.members)
@@ -80,12 +81,14 @@ class InstanceIdentities:
         self._store(replace(identity, host=host_of(offer.agent_address)))
 
     def note_running(self, index: int) -> None:
-        """From now on, the instance's peers may have its address on their disks."""
+        """Record that the instance runs, so that its peers may have its address on their disks."""
         if index in self._identities:
             self._store(replace(self._identities[index], is_settled=True))
 
     def _identity_on(self, agent_id: AgentId, index: int) -> Identity:
-        """On another host, the instance only prefers the ports that it has had."""
+        """Return the instance's identity on this agent. On another host, the instance only prefers the ports that it
+        has had.
+        """
         identity = self._identities.get(index, Identity(index, agent_id))
         if identity.agent_id == agent_id:
             return identity

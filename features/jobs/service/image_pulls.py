@@ -21,10 +21,11 @@ from mesos_actor.protocol.messages.values import ContainerSpec
 from mesos_actor.protocol.validation.image_reference import is_in_sandbox
 
 PULL = "pull-"
-"""Begins the id of each request."""
+"""The prefix of the id of each pull request."""
 POLL_US = 500_000
+"""The pause before a host is asked again about an unfinished image pull."""
 MAX_PULLS = 50
-"""At a time. Further hosts wait for their turn."""
+"""The most image pulls of one service at a time. Further hosts wait for their turn."""
 
 
 class _Image(NamedTuple):
@@ -43,7 +44,7 @@ class _Pull(msgspec.Struct):
 
 
 class ImagePulls:
-    """The pulls for the instances that the update would stop next."""
+    """The pulls of new images onto the hosts of the instances that a service's update would stop next."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state
@@ -114,7 +115,9 @@ class ImagePulls:
 
 
 def _images_of(version: Version) -> Iterator[_Image]:
-    """An image that is sent along with the task exists only in the task's sandbox, and is left out."""
+    """Yield the images that a version needs pulled. An image that is sent along with the task exists only in the task's
+    sandbox, and is left out.
+    """
     for command in filter(None, (version.command, *(member.command for member in version.sidecars))):
         spec = command.container
         if spec is not None and spec.image and not is_in_sandbox(spec.image):

@@ -41,11 +41,11 @@ T = TypeVar("T")
 Kills = list[tuple[TaskId, AgentId]]
 
 GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
-"""Not terminal for Mesos, but the slot must be refilled."""
+"""The task states that are not terminal for Mesos, but after which the slot must be refilled."""
 OWN_FAULT = frozenset({TaskState.FAILED, TaskState.FINISHED, TaskState.ERROR})
 """States that count as the instance's own failure, including FINISHED: a service's task must not exit."""
 MAX_FAILING_US = 10 * 60 * 1_000_000
-"""An instance that keeps failing gives up its capacity at its first failure after this time."""
+"""How long an instance may keep failing before it gives up its capacity, at its next failure."""
 
 
 def is_own_fault(status: Status) -> bool:
@@ -68,12 +68,14 @@ def is_over(status: Status) -> bool:
 
 
 class Successor(msgspec.Struct, array_like=True):
-    """The task that takes over a slot once it is healthy. `task_id` is empty until it is launched."""
+    """The replacement task that takes over a service's slot once it is healthy. `task_id` is empty until it is
+    launched.
+    """
 
     task_id: TaskId = TaskId("")
     agent_id: AgentId = AgentId("")
     since_us: int = 0
-    """When it was chosen."""
+    """When the slot was chosen for replacement."""
     running_since_us: int = 0
     ports: tuple[int, ...] = ()
     is_alone: bool = False
@@ -87,7 +89,7 @@ class Successor(msgspec.Struct, array_like=True):
 
 
 class OwnRoom(msgspec.Struct, array_like=True):
-    """What a slot has earned by having run: its next task goes before the queue, in the capacity of its last one."""
+    """A slot's claim to the capacity of its last task, by which the service's next task there goes before the queue."""
 
     agent_id: AgentId = AgentId("")
     """Where the capacity is; empty if the cluster has taken it away."""
@@ -110,7 +112,7 @@ class Growth(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Spot(NamedTuple):
-    """Where a task is launched."""
+    """The agent, resources and ports with which a service's task is launched."""
 
     agent_id: AgentId
     resources: Resources
@@ -119,7 +121,9 @@ class Spot(NamedTuple):
 
 
 class Copy(msgspec.Struct, array_like=True):
-    """One instance of a service, as a slot. `task_id` is empty while the slot has no task."""
+    """The persisted record of one instance of a service: a numbered slot that holds one task. `task_id` is empty while
+    the slot has no task.
+    """
 
     index: int
     generation: int = 0
@@ -149,7 +153,7 @@ class Copy(msgspec.Struct, array_like=True):
     is_skipped: bool = False
     """Scaling down has chosen this slot. The wanted slots are the first `instances` that are not skipped."""
     room: OwnRoom | None = None
-    """None until a task of the slot has ended or been moved."""
+    """The slot's claim to the capacity of its last task; None until a task of the slot has ended or been moved."""
     size: Resources = Resources()
     """The scalars that the slot has really been given: for its last task or, in an update, for the one before."""
     last_size: Resources = Resources()
@@ -160,7 +164,9 @@ class Copy(msgspec.Struct, array_like=True):
     used_volumes: tuple[str, ...] = ()
     """The ids of the slot's own volumes that may hold data."""
     lost_volumes: tuple[str, ...] = ()
-    """Those of them that were found missing. The slot stays empty until its owner says how to go on (volumes.py)."""
+    """The ids of the used volumes that were found missing. The slot stays empty until its owner says how to go on
+    (volumes.py).
+    """
     lost_hosts: LostHosts = ()
     leaving: dict[TaskId, AgentId] = {}
     """Its former tasks that are being killed. A kill may be lost with the leader, so the next scheduler repeats it."""
@@ -205,7 +211,7 @@ def _uptime_us(instance: Copy, now_us: int) -> int:
 
 
 class Desired(msgspec.Struct, array_like=True, frozen=True):
-    """The desired state, persisted under `desired`."""
+    """The desired state of a service, persisted under `desired`."""
 
     spec: ServiceSpec
     version: int
@@ -219,14 +225,14 @@ class Desired(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Former(msgspec.Struct, array_like=True, frozen=True):
-    """The last good version, persisted under `former`; the record is None if there is none."""
+    """The last good version of a service, persisted under `former`; the record is None if there is none."""
 
     spec: ServiceSpec
     version: int
 
 
 class Trial(msgspec.Struct, array_like=True):
-    """The progress of the current update, persisted under `trial`."""
+    """The progress of a service's current update, persisted under `trial`."""
 
     failures: int = 0
     """Successors in a row that ended before they were healthy."""
@@ -246,7 +252,7 @@ class Trial(msgspec.Struct, array_like=True):
     needs_promotion: bool = False
     is_paused: bool = False
     is_rollback: bool = False
-    """It undoes a failed update, so it has no canaries and never gives up."""
+    """Whether this update undoes a failed one. A rollback has no canaries and never gives up."""
     failed_version: int = 0
     failure: str = ""
     """Why `failed_version` was rolled back; empty once an operator has reacted."""
@@ -264,7 +270,9 @@ def _load(records: Mapping[str, bytes], key: str, kind: type[T]) -> T | None:
 
 
 class ServiceInstances:
-    """The instances, and the versions that they run. `changed` collects the records to persist."""
+    """The base layer of a service's state: its instances, and the versions that they run. `changed` collects the
+    records to persist.
+    """
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         kept = kept or {}
@@ -455,7 +463,7 @@ class ServiceInstances:
         return self.version_for(instance) is not self.wanted
 
     def is_healthy(self, running_since_us: int, now_us: int) -> bool:
-        """Whether a task is healthy that its agent has reported as running since this time (0: not running)."""
+        """Whether a task counts as healthy, given since when its agent has reported it as running (0: not running)."""
         return bool(running_since_us) and now_us - running_since_us >= self.healthy_us
 
     def _works(self, instance: Copy, now_us: int) -> bool:

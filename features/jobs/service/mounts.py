@@ -17,11 +17,13 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.clients import QueryResult
 
 QUERY = "mount:"
-"""Followed by a volume's id: the id of the query for that volume."""
+"""The prefix of the id of a volume query, followed by the volume's id."""
 
 
 class ServiceMounts:
-    """The mounted volumes of the desired version, and of the one to which a rollback would return."""
+    """The hosts of the volumes that a service mounts, in its desired version and in the one to which a rollback would
+    return.
+    """
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state

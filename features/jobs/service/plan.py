@@ -24,12 +24,14 @@ from mesos_actor.protocol.messages.values import Offer
 SPREAD_WAIT_US = 2_000_000
 """How long missing instances wait for agents that are on offer to other frameworks."""
 MAX_ROUNDS = 8
-"""The successors of a service without relations are placed in at most so many rounds."""
+"""The most rounds in which the successors of a service without relations are placed."""
 
 
 class SpreadWait:
-    """Limits the instances on one agent for a short time. Services that ask together get one agent each at first, and
-    would put all their instances there. (Delay scheduling: Zaharia et al., EuroSys 2010)"""
+    """A short wait during which a service limits its instances on one agent, so that they spread. Services that ask
+    together get one agent each at first, and would put all their instances there. (Delay scheduling: Zaharia et al.,
+    EuroSys 2010)
+    """
 
     def __init__(self) -> None:
         self.until_us = 0
@@ -49,7 +51,8 @@ class SpreadWait:
 
 
 class InstanceCounts:
-    """Where the instances are, for each set of constraints. Only slots that have changed are counted again.
+    """The counts of a service's instances on each site, for each set of constraints. Only slots that have changed are
+    counted again.
 
     `homes` are the agents that instances with a volume return to.
     """
@@ -128,7 +131,9 @@ class InstanceCounts:
 
 
 class ServicePlan:
-    """For each offer, the instances to launch there (`shares`), and the constraint that excludes more (`refusals`)."""
+    """A service's plan for some offers: the instances to launch on each (`shares`), and the constraint that excludes
+    more (`refusals`).
+    """
 
     def __init__(
         self, counts: InstanceCounts, offers: Sequence[Offer], max_per_agent: int, missing: Sequence[Missing]

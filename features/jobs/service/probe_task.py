@@ -1,4 +1,5 @@
-"""The small idle task in which a service that may have no instance runs the command of its table `scale`. Pure.
+"""The probe task: a small idle task in which an autoscaled service runs its load command, since the service may have no
+instance. Pure.
 
 It has the instances' user, image, files, variables and secrets, and counts towards the same quota. Its id is like that
 of a sidecar, so it is no endpoint, and `logs` and `exec` pass it over.
@@ -20,9 +21,13 @@ from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 
 KEY = "probe-task"
+"""The record key of the probe task's state."""
 CPUS = 0.05
+"""The cores that the probe task requests."""
 MEM = 128
+"""The memory that the probe task requests, in MiB."""
 RETRY_US = 10_000_000
+"""The pause before a probe task that has failed or was refused is launched again."""
 
 
 class _Record(msgspec.Struct, array_like=True, frozen=True):
@@ -59,7 +64,9 @@ def _idle_spec(spec: ServiceSpec) -> ServiceSpec:
 
 
 class ProbeTask:
-    """Keeps one task of the desired version, as long as the service needs it."""
+    """The keeper of an autoscaled service's probe task: runs one task of the desired version, as long as the service
+    needs it.
+    """
 
     def __init__(
         self, state: ServiceInstances, kept: Mapping[str, bytes], persist: Callable[[str, bytes], None]
@@ -109,7 +116,7 @@ class ProbeTask:
         return version.task(self.task_id, 0, bundles[0], version.spec.held_ports(bundles[0]), launch=0)
 
     def due_kills(self) -> Kills:
-        """The task, if it must go. It is replaced when it has ended."""
+        """The probe task, if it must be killed. It is replaced when it has ended."""
         is_current = self._record.version == self._state.version and not self._is_outdated
         if self.is_needed and is_current and self._record.agent_id not in self._state.draining:
             return []

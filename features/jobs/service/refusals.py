@@ -6,13 +6,19 @@ from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 PAUSE_US = 3_600 * 1_000_000
-"""The owner may get the missing right at any time, and on a full cluster only a preemption can find that out."""
+"""How long a refused version may preempt nothing. The owner may get the missing right at any time, and on a full
+cluster only a preemption can find that out.
+"""
 MIN_EARLIER_FAILURES = 2
-"""A launch may also be invalid by chance, for example if an operation on its volume came too early."""
+"""The earlier failures after which an invalid launch marks its version as refused. A launch may also be invalid by
+chance, for example if an operation on its volume came too early.
+"""
 
 
 class RefusedVersions:
-    """Kept in memory only, so a new scheduler tries once more."""
+    """The versions of a service whose launches the leader has refused. They are kept in memory only, so a new scheduler
+    tries once more.
+    """
 
     def __init__(self) -> None:
         #: a version's number -> when its pause ends

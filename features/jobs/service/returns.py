@@ -1,4 +1,4 @@
-"""Takes back the instances with which an unreachable host returns. Pure.
+"""Takes a service's instances back when their unreachable host returns. Pure.
 
 When a host becomes unreachable, its instances leave their slots, and the slots ask for capacity elsewhere. But each
 slot keeps its last task as `away` until another has started. If the host returns before that, the task is the slot's
@@ -20,7 +20,7 @@ from mesos_actor.protocol.task_state import TaskState, must_be_killed
 
 
 class ReturningService(MovableService):
-    """The state of a service, including the instances that are away."""
+    """The layer of a service's state that tracks the instances on unreachable hosts, and takes them back."""
 
     def away(self) -> Iterator[Copy | Successor]:
         """Yield the tasks whose hosts are unreachable, and which nothing has replaced."""
@@ -105,7 +105,7 @@ class ReturningService(MovableService):
             self._cover_returned_host(instance)
 
     def _cover_returned_host(self, instance: Copy) -> None:
-        """The service has scaled down when the host left the list of agents."""
+        """Give a returned host its slot back. The service scaled down when the host left the list of agents."""
         self.hosts.add(instance.agent_id)
         if instance.index not in self.members:
             self.members.add(instance.index)

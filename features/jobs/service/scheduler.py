@@ -57,11 +57,15 @@ _OWNER = "owner"
 """The record that names who owned the service when a definition was last applied."""
 _SAMPLE = "sample-"
 VOLUME_REFUSE_S = 300
-"""For an offer that lacks an instance's volume. A refusal does not cover a larger offer, which has the volume."""
+"""How long a service declines an offer that lacks an instance's volume. A refusal does not cover a larger offer, which
+has the volume.
+"""
 MAX_REFUSE_S = 20
-"""For any other offer that the leader has made in vain, as when it cannot know where a volume may be."""
+"""The longest time for which a service declines any other unusable offer, as when the leader cannot know where a volume
+may be.
+"""
 TOGETHER_US = 10_000
-"""Instances that end within this interval are handled together."""
+"""The interval within which the ends of instances are handled together."""
 
 
 class _SlowStop(msgspec.Struct, frozen=True):
@@ -79,8 +83,9 @@ def _can_change_volumes(old: ServiceSpec, new: ServiceSpec) -> bool:
 
 
 class Service(BuiltInFramework):
-    """Keeps a service running until it is removed. After a restart with the same state directory, it uses the latest
-    desired state, not the initial spec."""
+    """The scheduler that keeps a service's instances running until the service is removed. After a restart with the
+    same state directory, it uses the latest desired state, not the initial spec.
+    """
 
     handles_drains = True
 
@@ -144,7 +149,7 @@ class Service(BuiltInFramework):
         return msgspec.structs.replace(info, labels=info.labels | self._announced_labels)
 
     def _spec_labels(self) -> dict[str, str]:
-        """What the master must know of the spec, also while the scheduler is away."""
+        """The labels with what the master must know of the spec, also while the scheduler is away."""
         spec = self.state.spec
         specs = [version.spec for version in (self.state.wanted, self.state.former) if version is not None]
         # A rollback needs the workdirs of the earlier versions.
@@ -202,8 +207,9 @@ class Service(BuiltInFramework):
             self._proceed()
 
     def _cover(self, hosts: dict[AgentId, bool]) -> None:
-        """Have an instance on each of these hosts. One that has returned unheard gets none until its old instance is
-        known."""
+        """Keep an instance on each of these hosts. A host that has returned without a report gets none until its old
+        instance is known.
+        """
         returned = {holder.task_id: holder.agent_id for holder in self.state.away() if holder.agent_id in hosts}
         if returned:
             self.reconcile(returned)

@@ -41,21 +41,24 @@ from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.task_state import Source, TaskState, is_terminal
 
 FETCH_STEP_US = 10_000_000
-"""A fetch moves a rollout's deadline in steps of this size, because each step is a write to the masters' log."""
+"""The step by which a fetch moves a rollout's deadline. Each step is a write to the masters' log."""
 RELAPSE_US = 20_000_000
-"""An update fails if an instance that was healthy on the new version stays unready this long."""
+"""How long an instance that was healthy on the new version may stay unready before the update fails."""
 RECOVERY_US = 60_000_000
-"""A store's member that turns unready may only await an election. For so long, its stop needs a permit."""
+"""How long the stop of a store's member still needs a permit after it has turned unready. The member may only await an
+election.
+"""
 NOTHING_STOPPED = "no copy could be stopped"
-"""Stored with a stopped update and compared later, so the text must not change."""
+"""The reason of an update that could stop no instance. It is stored and compared later, so the text must not change."""
 """Begins the cause of a rollout that was held back until its deadline."""
 CUT_OFF = (
     "its host is cut off, and with at_most_one no replacement starts. If that host is surely off: mesos-actor gone {}"
 )
+"""The explanation of why an instance with `at_most_one` is not replaced while its host is cut off."""
 
 
 class Missing(NamedTuple):
-    """Instances for which a task of one version may be launched now."""
+    """A set of a service's instances for which a task of one version may be launched now."""
 
     version: Version
     instances: list[Copy]
@@ -63,7 +66,7 @@ class Missing(NamedTuple):
 
 
 class ServiceState(DesiredService):
-    """The whole state of one service."""
+    """The whole state of one service, with the rolling update of its instances."""
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
@@ -211,7 +214,9 @@ class ServiceState(DesiredService):
             self._persist_trial()
 
     def _may_swap(self, instance: Copy, now_us: int) -> bool:
-        """A swap keeps the number of ready instances, so only a minimum that was declared and is not met forbids it."""
+        """Whether a successor may replace the slot's task now. A swap keeps the number of ready instances, so only a
+        minimum that was declared and is not met forbids it.
+        """
         is_short = self.spec.min_instances is not None and self.ready < self.spec.minimum
         return not is_ready(instance) or (not is_short and self._may_stop_ready(now_us) and self._may_replace(instance))
 
@@ -310,7 +315,9 @@ class ServiceState(DesiredService):
             self._persist(instance)
 
     def finish_edit(self, instance: Copy, now_us: int) -> None:
-        """The slot's task has the new version's files. Like a successor, it must now stay ready for `healthy_after`."""
+        """Record that the slot's task has the new version's files. Like a successor, it must now stay ready for
+        `healthy_after`.
+        """
         instance.version = self.version
         instance.edited_task = TaskId("")
         if instance.running_since_us:
@@ -424,7 +431,7 @@ class ServiceState(DesiredService):
             self._persist_trial()
 
     def _deadline_us(self, unhealthy: Sequence[Copy | Successor]) -> int:
-        """A task that is ready in time may still become healthy."""
+        """Return the rollout's deadline. It is later while a task that was ready in time may still become healthy."""
         deadline_us = self.trial.since_us + self.start_within_us
         if any(holder.running_since_us for holder in unhealthy):
             deadline_us += self.healthy_us
@@ -680,7 +687,9 @@ class ServiceState(DesiredService):
             self._fill_with(instance, instance.successor)
 
     def _update_readiness(self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
-        """An instance is ready while all its parts are. Its running time restarts when it recovers."""
+        """Update an instance's readiness from the status of one of its parts. An instance is ready while all its parts
+        are. Its running time restarts when it recovers.
+        """
         _, part = part_of(status.task_id)
         if status.state not in (TaskState.RUNNING, TaskState.KILLING) and not is_terminal(status.state):
             return

@@ -1,4 +1,4 @@
-"""Asks the leader before a ready instance is stopped (actors/master_parts/voluntary_stops.py). Pure.
+"""Asks the leader for a permit before a service stops a ready instance (actors/master_parts/voluntary_stops.py). Pure.
 
 Nothing is stored. Each step of the service says anew which tasks it would stop, and a permit holds for one step.
 """
@@ -12,16 +12,19 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.messages.scheduler import PERMIT_US, OperationResult, RequestStops, VoluntaryStop
 
 STOPS = "stops-"
-"""Begins the id of each request."""
+"""The prefix of the id of each request for stop permits."""
 FIRST_PAUSE_US = 20_000
+"""The first pause between an answer and the next request for stop permits."""
 MAX_PAUSE_US = 500_000
-"""The pause after an answer doubles as long as nothing is permitted."""
+"""The longest pause between requests for stop permits. The pause doubles as long as nothing is permitted."""
 ANSWER_US = PERMIT_US * 2 // 3
-"""A later answer is ignored, since its permits could end before the kills arrive."""
+"""The longest wait for an answer with stop permits. A later answer is ignored, since its permits could end before the
+kills arrive.
+"""
 
 
 class StopPermits:
-    """Has one request under way at a time."""
+    """A service's requests to the leader for permits to stop ready instances. One request is under way at a time."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state

@@ -14,14 +14,15 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.messages.scheduler import EditTemplates, OperationResult
 
 EDIT = "edit-"
-"""Begins the id of each request."""
+"""The prefix of the id of each request to edit templates."""
 POLL_US = 250_000
+"""The pause before unfinished template edits are requested again."""
 MAX_EDITED_INSTANCES = 20
-"""At a time. Further instances wait for their turn."""
+"""The most instances whose templates are edited at a time. Further instances wait for their turn."""
 
 
 class TemplateEdits:
-    """The requests for the instances that the update edits now."""
+    """A service's requests that give running instances their new templates during an update."""
 
     def __init__(self, state: ServiceState) -> None:
         self._state = state

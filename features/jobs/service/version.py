@@ -26,6 +26,7 @@ NUMBERS_BYTES = 256
 PORT_BYTES = 128
 """Size allowed for one port in the environment and the discovery metadata."""
 ONE_PER_AGENT = parse_constraint("agent:UNIQUE")
+"""The constraint that allows only one instance on each agent."""
 
 
 def _editable_texts(command: Command) -> dict[str, str]:
@@ -39,7 +40,7 @@ def _without_texts(command: Command) -> Command:
 
 
 class Version:
-    """A spec with a version number, which distinguishes its tasks from those of other versions."""
+    """A service's spec with a version number, which distinguishes its tasks from those of other versions."""
 
     def __init__(self, number: int, spec: ServiceSpec) -> None:
         where = f"service ({spec.name})"
@@ -113,8 +114,9 @@ class Version:
         return borrowing_refusal(self.borrowed, offer)
 
     def fit(self, available: Resources, limit: int, free_bytes: int) -> tuple[list[Resources], Resources, int]:
-        """Return the resources of up to `most` tasks that fit in `available` and in `free_bytes` of a message, and the
-        remainder of both."""
+        """Return the resources of up to `limit` tasks that fit in `available` and in `free_bytes` of a message, and the
+        remainder of both.
+        """
         if self.sidecars:
             limit = min(limit, MAX_GROUPS_PER_VERSION)
         if limit <= 0:

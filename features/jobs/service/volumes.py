@@ -38,10 +38,15 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 _IN_USE = "the volume is in use, or on offer to another job"
 ASK_AGAIN_US = 5_000_000
-"""Interval of the query while an instance is missing."""
+"""The interval of the query `volumes` while an instance is missing."""
 ASK_WHILE_MOVING_US = 500_000
+"""The interval of the query `volumes` while a volume is being moved."""
 MAX_INSTANCES_PER_OFFER = 100
+"""The most instances with one volume that are placed on one offer. With several volumes each, they are that many times
+fewer.
+"""
 MAX_NOTES = 10
+"""The most volumes that are reported as not shrunk."""
 _HOME = "home/"
 _FURTHER = "+"
 """In the ids of a launch's operations after the first, whose success must not hide an earlier refusal."""
@@ -54,7 +59,9 @@ class _Refusal(NamedTuple):
 
 
 class ServiceVolumes:
-    """`homes` maps the index of an instance to the agent of its volume."""
+    """The persistent volumes of a service's instances, and the placement of instances on their hosts. `homes` maps the
+    index of an instance to the agent of its volume.
+    """
 
     def __init__(self, state: ServiceState, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None]):
         self._state = state
@@ -179,7 +186,7 @@ class ServiceVolumes:
         self._state.set_volumes(instance, used=found | lost, lost=lost)
 
     def note_running(self, task_id: TaskId) -> None:
-        """A task that runs has its volumes, and may write to them."""
+        """Record that a task runs, and so may write to its volumes."""
         instance = self._state.by_task.get(task_id)
         if instance is not None:
             version = self._state.version_for(instance) if instance.task_id == task_id else self._state.wanted

@@ -17,7 +17,9 @@ ALIASES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
+"""The cron expression that each alias, such as `@daily`, stands for."""
 MAX_EXPRESSION_CHARS = 500
+"""The longest cron expression."""
 _FIX = f"write minute, hour, day of month, month and day of week, as in '30 2 * * MON-FRI', or {', '.join(ALIASES)}"
 _MONTHS = ("JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
 _DAYS = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
@@ -40,7 +42,9 @@ def _unwrap(field: str, names: tuple[str, ...], least: int) -> str:
 
 
 class CronSchedule:
-    """The times of `expression` in `time_zone`, in seconds since 1970. Raises InvalidInput if either is invalid."""
+    """A cron schedule: the times of `expression` in `time_zone`, in seconds since 1970. Raises InvalidInput if either
+    is invalid.
+    """
 
     def __init__(self, expression: str, time_zone: str) -> None:
         self._expression = ALIASES.get(expression.strip().lower(), expression)

@@ -1,4 +1,4 @@
-"""Requests to jobs, for the command line and Slurm's commands: sends instructions, and reads signals."""
+"""Helpers with which the command line and Slurm's commands send instructions to jobs, and parse signal names."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.runtime.client import Client, new_id
 
 RETRY_INTERVAL_S = 0.2
+"""The pause before an instruction that no scheduler took is sent again."""
 
 
 class JobEnded(Unavailable):
-    """No scheduler took the instruction, and none will."""
+    """The error for an instruction to a job that has ended: no scheduler took the instruction, and none will."""
 
 
 async def instruct(client: Client, framework_id: str, instruction: Struct) -> bytes:

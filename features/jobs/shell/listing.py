@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class JobSelection(NamedTuple):
-    """Which jobs to list. An empty field selects all."""
+    """A filter that selects the jobs to list. An empty field selects all."""
 
     owner: str = ""
     state: str = ""
@@ -29,7 +29,7 @@ class JobSelection(NamedTuple):
 
 
 class JobList(NamedTuple):
-    """The live jobs, oldest first, and then the ended ones, the last to end first."""
+    """A list of jobs: the live ones, oldest first, and then the ended ones, the last to end first."""
 
     jobs: list[JobRow]
     has_more: bool

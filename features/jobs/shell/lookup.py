@@ -26,9 +26,11 @@ if TYPE_CHECKING:
 
 
 MAX_IDS = 99
-"""Tasks or jobs in one question to the history."""
+"""The most ids of tasks or jobs in one query to the history."""
 MAX_RUNS = 10
+"""The default number of a cron job's ended runs that are read."""
 READ_AGAIN_S = 0.02
+"""The pause before a refused read of a job's log is repeated."""
 
 
 def label(job: JobRow) -> str:

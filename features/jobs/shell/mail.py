@@ -1,4 +1,4 @@
-"""Runs the operator's mail program, and is the port `notices` of a master that has one."""
+"""The master's port `notices`, which runs the operator's mail program when a job has ended."""
 
 from __future__ import annotations
 
@@ -16,9 +16,13 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.task_state import state_of_outcome
 
 ACCEPTS: Mapping[type[Message], Sender] = {SendNotice: Sender.PORT}
+"""The messages that the port accepts, and who may send each."""
 TIMEOUT_S = 30
+"""How long the mail program may run."""
 MAX_WAITING = 1_000
-"""The notices of one owner. Each owner has a queue, so that a sweep of many jobs delays nobody else's notices."""
+"""The most notices of one owner that wait to be mailed. Each owner has a queue, so that a sweep of many jobs delays
+nobody else's notices.
+"""
 
 
 def run_mail_program(program: str, subject: str, recipients: str, variables: Mapping[str, str]) -> None:
@@ -36,7 +40,7 @@ def _one_line(text: str) -> str:
 
 
 class NoticesPort(BasePort):
-    """`program` is the setting `mail_program`."""
+    """The master's port that mails notices of ended jobs. `program` is the setting `mail_program`."""
 
     def __init__(self, program: str) -> None:
         self._program = program
@@ -57,7 +61,7 @@ class NoticesPort(BasePort):
             self._threads.run(partial(self._deliver, message), partial(self._report, message), queue)
 
     def _deliver(self, notice: SendNotice) -> str:
-        """Returns why it has failed."""
+        """Mail the notice. Returns why that has failed, if it has."""
         number = id_number(notice.framework_id)
         state = state_of_outcome(notice.outcome)
         facts = {

@@ -1,9 +1,9 @@
-"""What the word for a job or a task means, for every command that takes one.
+"""Resolves a name, number or id from the command line to a job or a task, for every command that takes one.
 
-In this order, a word is: a job's id or number; the id of a live task; a job's name, or `NAME.ROLE`; an instance or an
-instance, `web.0`; a job that only the history remembers; the id of an ended task; the beginning of just one job's
-name or id, or of one task's id. Of several that have ended, it means the newest. An instance means its latest attempt;
-the first, whose id is the instance's name, is `web.0.0`. Among colleagues' jobs of one name, it means the asker's own,
+In this order, such a word is: a job's id or number; the id of a live task; a job's name, or `NAME.ROLE`; an instance,
+`web.0`; a job that only the history remembers; the id of an ended task; the beginning of just one job's name or id, or
+of one task's id. Of several that have ended, the word means the newest. An instance means its latest attempt; the
+first, whose id is the instance's name, is `web.0.0`. Among colleagues' jobs of one name, it means the asker's own,
 however old that is. The same holds for their instances, and `12.0` is the instance 0 of job 12. A number is never read
 as a job's name. If a name or a number leads to somebody else's job, a notice says whose it is.
 
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 MAX_CHOICES = 8
 """How many candidates an error lists."""
 MAX_RECENT = 50
-"""So many ended jobs are compared with the beginning of a name, or with a mistyped name."""
+"""The most ended jobs that are compared with the beginning of a name, or with a mistyped name."""
 _JOB_ID = re.compile(r"[0-9a-f]{16}-[0-9]+-[0-9a-f]+")
 
 
@@ -124,7 +124,9 @@ async def _own_jobs_of_name(client: Client, word: str, other: JobRow, asker: str
 
 
 def _are_one_shared_job(jobs: Sequence[JobRow]) -> bool:
-    """The name of a service or a cron job belongs to its role, whichever member has applied the file."""
+    """Whether these jobs are all one service or cron job of one role. The name of a service or a cron job belongs to
+    its role, whichever member has applied the file.
+    """
     roles = {tuple(job["roles"]) for job in jobs}
     return len(roles) == 1 and all(kind_of(job) in ("service", "cron") or CRON_LABEL in job["labels"] for job in jobs)
 

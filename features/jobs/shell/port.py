@@ -27,6 +27,7 @@ from mesos_actor.runtime.logs import LogStyle
 from mesos_actor.transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartSchedulers, StopSchedulers), Sender.PORT)
+"""The messages that the port accepts, and who may send each."""
 
 
 class ProcessConfig(msgspec.Struct, frozen=True):
@@ -49,8 +50,10 @@ class _Child(NamedTuple):
 
 
 class SchedulersPort(BasePort):
-    """Runs scheduler processes. `zygote` is the control socket of their zygote. Without one, or after its death,
-    `python -m program` becomes the next. `transport` returns the master's open transport."""
+    """The master's port that starts and kills scheduler processes. `zygote` is the control socket of their zygote.
+    Without one, or after its death, `python -m program` becomes the next. `transport` returns the master's open
+    transport.
+    """
 
     def __init__(
         self, program: str, zygote: socket.socket | None, transport: Callable[[], ZmqTransport], log_style: LogStyle

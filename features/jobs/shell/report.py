@@ -41,23 +41,28 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 LAG_S = 3.0
+"""The time after a job's end during which the history may still lack its last tasks."""
 LAG_PAUSES_S = (0.15, 0.2, 0.3, 0.5, 1.0)
-"""Until LAG_S after a job's end, the report waits in these steps for the history to hear of the last tasks."""
+"""The pauses in which a report waits for the history to record the last tasks, until LAG_S after a job's end."""
 READ_S = 5.0
+"""The time limit for reading the last lines of all failed tasks."""
 MAX_READS_PER_HOST = 4
-"""The time for reading all last lines, and the reads that a host gets at once."""
+"""The most reads of last lines that one host gets at once."""
 _ELSEWHERE = "their error files cannot be read here, or were written again"
 _REFUSED = "their hosts refuse you their output"
 
 
 class ReadRights(NamedTuple):
-    """What a server may read for somebody whose rights are fewer than those of its own key and account."""
+    """The rights with which a server reads sandboxes and files for a user who may read less than the server's own key
+    and account.
+    """
 
     may_read_sandbox: Callable[[JobRow, TaskRow], bool]
     has_local_files: bool
 
 
 OWN_RIGHTS = ReadRights(may_read_sandbox=lambda _job, _task: True, has_local_files=True)
+"""The rights of a client that reads for itself: all that its key and account allow."""
 
 
 async def read_report(client: Client, job: JobRow, rights: ReadRights = OWN_RIGHTS) -> JobReport:
@@ -168,7 +173,7 @@ async def _read_samples(
 
 
 async def _add_line(client: Client, origin: Origin, task: TaskRow, sample: Sample, rights: ReadRights) -> Sample:
-    """Raises Unavailable."""
+    """Add the task's last line of errors to the sample. Raises Unavailable."""
     if origin.shares_error_file():
         return sample._replace(obstacle="they share one error file")
 
@@ -193,7 +198,9 @@ async def _add_line(client: Client, origin: Origin, task: TaskRow, sample: Sampl
 
 
 def _add_local_line(task: TaskRow, sample: Sample, rights: ReadRights, obstacle: str) -> Sample:
-    """An error file outlasts the sandbox, and so the note there that names the file."""
+    """Add the last line of the task's error file on this host to the sample. An error file outlasts the sandbox, and so
+    the note there that names the file.
+    """
     if rights.has_local_files and sample.error_file:
         with contextlib.suppress(OutputElsewhere, ValueError):
             tail = read_direct(task, DirectOutput(sample.error_file), -TAIL_BYTES, TAIL_BYTES)

@@ -1,4 +1,4 @@
-"""Which task has the results of each instance of a job, and which instances have no such task."""
+"""Finds the task that has the results of each instance of a job, and the instances that have no such task."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_NAMED = 5
+"""The most instances that a message about missing results names."""
 
 
 class ResultTasks(NamedTuple):
@@ -75,7 +76,9 @@ async def _by_instance(client: Client, target: JobTarget) -> dict[str, TaskRow]:
 
 
 async def _await_last_tasks(client: Client, target: JobTarget, parts: list[InstanceRange]) -> dict[str, TaskRow]:
-    """The leader can forget short tasks before the history has heard of them, so this may look a second time."""
+    """Return each instance's current task. The leader can forget short tasks before the history has recorded them, so
+    this may query a second time.
+    """
     tasks = _without_outdated(await _by_instance(client, target), parts)
     if all(part.name(index) in tasks for part in parts if part.state == "finished" for index in part.indexes):
         return tasks
@@ -85,7 +88,9 @@ async def _await_last_tasks(client: Client, target: JobTarget, parts: list[Insta
 
 
 def _without_outdated(tasks: dict[str, TaskRow], parts: list[InstanceRange]) -> dict[str, TaskRow]:
-    """The files of an earlier attempt must not pass for those of a later one that has not started, or is forgotten."""
+    """Return only the tasks of the instances' current attempts. The files of an earlier attempt must not pass for those
+    of a later one that has not started, or is forgotten.
+    """
     current = {}
     for part in parts:
         for index in part.indexes:

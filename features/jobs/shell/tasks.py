@@ -21,7 +21,9 @@ if TYPE_CHECKING:
 
 
 class JobTarget(NamedTuple):
-    """A job, as a row of the query `frameworks`; and a task's id or an instance in it, or "" for all of the job."""
+    """The job that a command is about, as a row of the query `frameworks`, with a task's id or an instance in it, or ""
+    for the whole job.
+    """
 
     job: JobRow
     part: str = ""

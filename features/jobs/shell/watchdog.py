@@ -23,7 +23,7 @@ TRY_S = 30.0
 
 
 class Watchdog:
-    """Calls a function in a new process if this one dies before `close`."""
+    """A watchdog process that calls a cleanup function if this process dies before `close`."""
 
     def __init__(self, cluster: Connection, log: Log) -> None:
         """The new process gets `cluster` as its `repr`."""

@@ -1,4 +1,4 @@
-"""A job's definition as the text of a job file."""
+"""Formats a job's stored definition as the text of a job file."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from mesos_actor.protocol import passed_variables
 from mesos_actor.protocol.resources.text import SIZED_NAMES, amount_text, printable_text
 
 MAX_ITEMS = 50
-"""The length of a list in a definition that is only to be read, and of the list of missing files."""
+"""The most items shown of a list in a definition that is only to be read, and of the list of missing files."""
 
 
 def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:

@@ -14,19 +14,24 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.task_state import CANCELLED
 
 FINISHED = "finished"
-"""The group or instance succeeded."""
+"""The result of a group or instance that has succeeded."""
 FAILED = "failed"
-"""It failed, or never ran because a dependency failed. What was cancelled has neither finished nor failed."""
+"""The result of a group or instance that has failed, or never ran because a dependency failed. What was cancelled has
+neither finished nor failed.
+"""
 SKIPPED = "skipped"
-"""It waited for a failure that did not occur."""
+"""The result of a group that waited for a failure that did not occur."""
 ENDED = "ended"
+"""The condition of a dependency that any result meets."""
 SAME_INDEX = "same-index"
+"""The condition with which instance N waits only for instance N of the other group."""
 
 CONDITIONS = (FINISHED, FAILED, ENDED, SAME_INDEX)
+"""The conditions that a dependency may name."""
 
 
 class Dependency(NamedTuple):
-    """One dependency: a name and the required result."""
+    """A dependency on another group or batch: its name, and the result that it must have."""
 
     name: str
     condition: str

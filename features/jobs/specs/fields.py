@@ -62,7 +62,7 @@ MAX_INSTANCES = 1_000_000
 MAX_SERVICE_INSTANCES = 100_000
 """The most tasks one service may have."""
 MAX_STEM_CHARS = 48
-"""How much of a name becomes a part of the tasks' ids."""
+"""The most characters of a name that become a part of the tasks' ids."""
 CHANGEABLE_KEYS = (
     *("cpus", "mem", "disk", "time_limit", "idle_limit", "kill_grace", "retries", "requeues", "warn_before"),
     *("warn_signal", "max_running", "max_failures", "placement", "limits", "constraints", "workdir"),
@@ -144,6 +144,7 @@ def check_text(text: str, field: str) -> None:
 
 
 TABLES_WITH_WORKDIRS = ("task", "service", "sidecar")
+"""The keys of a job file whose tables can have files, a workdir or secrets of their own."""
 
 
 def tables_in(table: object) -> Iterator[dict[str, Any]]:

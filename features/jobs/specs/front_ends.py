@@ -1,4 +1,5 @@
-"""The ways in which work enters the cluster, and how they differ.
+"""The front ends through which work enters the cluster, such as `submit`, `run` and the Python classes, and how they
+differ.
 
 Every front end takes every key of a batch and of its task, except those that are listed here with a reason.
 docs/reference/front-ends.md is generated from this file.
@@ -13,7 +14,7 @@ from mesos_actor.protocol.errors import InvalidInput
 
 
 class FrontEnd(NamedTuple):
-    """One way in."""
+    """A front end through which work is submitted, with the job keys that it refuses and how it gets defaults."""
 
     name: str
     refusals: Mapping[str, str]
@@ -53,7 +54,9 @@ _WORKERS = _ATTENDED | {
 }
 
 BATCH = FrontEnd("a batch", {}, "stored")
+"""The front end of submitted batches."""
 RUN = FrontEnd("run", _ATTENDED, "stored")
+"""The front end of the command `run`."""
 CRON = FrontEnd(
     "a cron job",
     {
@@ -63,6 +66,7 @@ CRON = FrontEnd(
     },
     "checked",
 )
+"""The front end of cron jobs."""
 SERVICE = FrontEnd(
     "a service",
     {
@@ -77,6 +81,7 @@ SERVICE = FrontEnd(
     },
     "unasked",
 )
+"""The front end of services."""
 COMMANDS = FrontEnd(
     "Commands",
     _ATTENDED
@@ -88,7 +93,9 @@ COMMANDS = FrontEnd(
     },
     "unasked",
 )
+"""The front end of the Python class `Commands`."""
 CALLS = FrontEnd("ClusterExecutor", _WORKERS, "checked")
+"""The front end of the Python class `ClusterExecutor`."""
 ACTORS = FrontEnd(
     "actors",
     _WORKERS
@@ -98,3 +105,4 @@ ACTORS = FrontEnd(
     },
     "unasked",
 )
+"""The front end of users' actors."""

@@ -63,18 +63,25 @@ from mesos_actor.protocol.validation.workdirs import workdir_labels
 from mesos_actor.protocol.variables import ESCAPE
 
 START_TIMEOUT = "5m"
+"""The default of a gang's `start_timeout`."""
 CHECKPOINT_WAIT = "24h"
+"""The default of `checkpoint_wait`."""
 MIN_CHECKPOINT_WAIT_MS = 60_000
+"""The shortest `checkpoint_wait`."""
 MAX_CHECKPOINTS = 1_000
+"""The most instances of a group with a `checkpoint`."""
 MAX_CHECKPOINT_RANKS = 64
+"""The most ranks of a gang with a `checkpoint`, since each rank gets the files of all."""
 MAX_MOUNTED_VOLUMES = 100
-"""Of one batch, whose scheduler keeps asking the leader about each."""
+"""The most volumes that one batch mounts. Its scheduler keeps asking the leader about each."""
 MAX_GROUPS = 100_000
 """The most task groups a batch may have."""
 
 
 class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One group of a batch: its `instances` are distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
+    """The spec of one task group of a batch: its `instances` are distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their
+    environment.
+    """
 
     name: str
     """The name of this group of tasks, for `after`. The ids of its tasks begin with this name."""
@@ -146,7 +153,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     or, with an image, `VOLUME:PATH[:ro]`. The tasks run on the volumes' host."""
 
     def volume_mounts(self, role: str) -> tuple[VolumeMount, ...]:
-        """Its `mounts`, in a job of `role`. Raises InvalidInput."""
+        """The group's parsed `mounts`, in a job of `role`. Raises InvalidInput."""
         return parse_mounts(self.mounts, role, "task")
 
     def check(self, where: str) -> None:
@@ -187,7 +194,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             raise InvalidInput(f"{where}.start_timeout: applies to a gang only; set gang = true, or leave it out")
 
     def time_request(self, role: str) -> TimeRequest:
-        """The question which time limit the operator gives or allows the tasks of this validated group."""
+        """The request that asks the leader which time limit the tasks of this validated group get or may have."""
         needs = msgspec.structs.replace(self.needs(role), secrets=(), together=self.instances if self.gang else 1)
         return TimeRequest(needs, duration_ms(self.time_limit, "time_limit") or None)
 
@@ -495,7 +502,7 @@ def _check_same_indexes(group: TaskSpec, other: TaskSpec, where: str) -> None:
 
 
 class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A batch: groups of tasks with an order among them."""
+    """The spec of a batch: groups of tasks with dependencies among them."""
 
     name: str
     """The job's name."""
@@ -563,7 +570,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     @property
     def parsed_tables(self) -> tuple[GroupShape, ...]:
-        """Its services, for `releases.find_addition`. Raises InvalidInput."""
+        """The batch's services, for `releases.find_addition`. Raises InvalidInput."""
         if not self.service:
             return ()
         from mesos_actor.features.jobs.specs.services import (
@@ -573,7 +580,9 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         return tuple(convert(table, ServiceSpec) for table in self.service)
 
     def labels(self) -> dict[str, str]:
-        """What the master must know of the spec: its parent, whom to notify, and which workdirs to keep."""
+        """The labels with what the master must know of the spec: its parent, whom to notify, and which workdirs to
+        keep.
+        """
         workdirs = [workdir for group in self.task for workdir in group.workdirs()]
         workdirs += [workdir for workers in self.service for workdir in archives_in(workers)]
         workdirs += [file.stored for group in self.task for file in group.item_files.values()]

@@ -1,4 +1,4 @@
-"""The key `notify`: who is told of a job's end."""
+"""The job key `notify`: the addresses that get mail when a job ends."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from mesos_actor.protocol.resources.text import shown
 NOTIFY_LABEL = "mesos-actor/notify"
 """The label of a framework that holds the addresses."""
 NOTIFY_QUERY = "notify"
-"""Only a leader with a mail program has this query."""
+"""The query that shows whether the cluster can send mail. Only a leader with a mail program has this query."""
 MAX_RECIPIENTS = 10
+"""The most addresses in `notify`."""
 _ADDRESS = r"\w[\w.+=-]{0,63}(@\w[\w.-]{0,252})?"
-"""Mail programs take other words for options, files or commands."""
+"""The pattern of a valid address. Mail programs take other words for options, files or commands."""
 
 
 def are_addresses(text: str) -> bool:

@@ -17,7 +17,7 @@ from mesos_actor.protocol.errors import InvalidInput
 
 
 class PathLike(Protocol):
-    """`os.PathLike`, which a pure module cannot import."""
+    """A stand-in for `os.PathLike`, which a pure module cannot import."""
 
     def __fspath__(self) -> str: ...
 
@@ -215,8 +215,9 @@ class JobOptions(TaskOptions, total=False):
 
 
 JOB_KEYS = JobOptions.__optional_keys__ - TaskOptions.__optional_keys__
+"""The options that apply to a whole job, and not to its task."""
 STAND_IN = {"command": ["true"]}
-"""Takes the place of a command that is not known yet, so that the other keys can be checked."""
+"""A placeholder for a command that is not known yet, so that the other keys can be checked."""
 RENAMED = {
     "mem_mb": "mem",
     "disk_mb": "disk",

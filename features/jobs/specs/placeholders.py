@@ -30,8 +30,9 @@ VARIABLES = {
     "{/.}": f"{ITEM}_STEM",
     "{#}": f"{ITEM}_NUMBER",
 }
+"""The environment variable that holds the value of each placeholder."""
 PLACEHOLDER = re.compile(r"\{(?:\.|//?|/\.)?\}|(?<!\$)\{#\}")
-"""`${#}` is the shell's."""
+"""The pattern of a supported placeholder. It leaves out `${#}`, which is the shell's."""
 _UNSUPPORTED = re.compile(
     r"""(?<![$\\])\{(?:
         % | -?\d+(?:\.|//?|/\.|[#%])? | (?:-?\d+)?=.{0,500}?=  # the slot, several lists, Perl
@@ -95,7 +96,7 @@ _CLOSERS = {"'": "'", '"': '"', "`": "`", "(": ")", "$(": ")", _ARITHMETIC: ")",
 _CODE = ("", "(", "$(", "`")
 """The contexts in which the shell reads commands."""
 _LITERAL = ("'", "#")
-"""Those in which it expands nothing."""
+"""The contexts in which the shell expands nothing."""
 _REFERENCES = {"'": "'\"${%s}\"'", '"': "${%s}", _DOCUMENT: "${%s}", _ARITHMETIC: "${%s}"}
 """How a variable is written, in the contexts where that is not `"${NAME}"`."""
 

@@ -12,13 +12,14 @@ from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS
 
 Ports = int | tuple[str | int, ...] | dict[str, int | str]
 ANY = "any"
+"""The value in `ports` that lets the cluster pick a port's number."""
 MAX_COUNT = 20
-"""A larger count is more likely meant as a port's number, such as 22 or 80."""
+"""The largest count in `ports`. A larger count is more likely meant as a port's number, such as 22 or 80."""
 _NAME = re.compile(r"(?!port\d+$)[a-z][a-z0-9_-]{0,31}").fullmatch
 
 
 class Port(NamedTuple):
-    """One port of a task. `name` may be empty; `number` is 0 if the cluster picks it."""
+    """One network port of a task. `name` may be empty; `number` is 0 if the cluster picks it."""
 
     name: str
     number: int

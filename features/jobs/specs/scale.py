@@ -1,4 +1,6 @@
-"""A service's table `scale`: the number that its instances follow, and their bounds."""
+"""A service's table `scale`, which configures autoscaling: the load metric, and the bounds of the number of
+instances.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +20,7 @@ from mesos_actor.protocol.validation.gauges import MAX_SAMPLE_MS, gauge_error
 from mesos_actor.protocol.variables import VARIABLE
 
 MIN_INTERVAL_MS = 1_000
+"""The shortest interval at which a service's load is read."""
 _SOURCES = (CPU, HTTP, HTTPS, COMMAND, "shell")
 _UNUSED_KEYS = {
     CPU: ("port", "headers", "json", "metric", "job", "per_copy", "combine", "timeout"),
@@ -26,7 +29,7 @@ _UNUSED_KEYS = {
 
 
 class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Autoscaling. Exactly one of `cpu`, `http`, `https`, `command` and `shell` is given."""
+    """The autoscaling settings of a service. Exactly one of `cpu`, `http`, `https`, `command` and `shell` is given."""
 
     min: int = 1
     """The minimum number of instances, with which a new service starts. The minimum may be 0."""
@@ -58,7 +61,7 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     port: int | str | None = None
     """A name or number among the `ports` of the task that is asked; default: its first."""
     headers: dict[str, str] = {}
-    """Headers of the request."""
+    """Headers of the HTTP request."""
     interval: Duration = "5s"
     """How often the load is read; at least 1s."""
     timeout: Duration | None = None
@@ -87,7 +90,9 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     @property
     def combination(self) -> Literal["sum", "max", "any"]:
-        """A command usually reads something that all instances share, whose sum would grow with each instance."""
+        """The value of `combine` in effect. A command usually reads something that all instances share, whose sum would
+        grow with each instance.
+        """
         return self.combine or ("any" if self.kind == COMMAND else "sum")
 
     @property
@@ -100,13 +105,13 @@ class ScaleTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return max(self.min, min(instances, self.max))
 
     def per_copy_milli(self, millicpus: int) -> int:
-        """How much of the number an instance with these cpus handles, in thousandths. Raises InvalidInput."""
+        """How much load an instance with these cpus handles, in thousandths. Raises InvalidInput."""
         if self.cpu is not None:
             return round(self.cpu * millicpus)
         return milli_of("scale.per_copy", 1 if self.per_copy is None else self.per_copy, sized=False)
 
     def to_gauge(self) -> Gauge:
-        """Raises InvalidInput."""
+        """Return the gauge by which the load is read. Raises InvalidInput."""
         if self.kind == CPU:
             return Gauge(Check(CPU, timeout_ms=min(self.interval_ms, MAX_SAMPLE_MS)))
 

@@ -39,11 +39,11 @@ from mesos_actor.protocol.validation.container import container_error
 from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS
 
 MAX_INSTANCE_VOLUMES = 500
-"""Volumes of all instances of a service: one page of the query `volumes` lists them all."""
+"""The most volumes of all instances of a service, so that one page of the query `volumes` lists them all."""
 
 
 class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A persistent volume for each instance."""
+    """A service's table `volume`: a persistent volume for each instance."""
 
     name: str
     """The volume's name. The volume of instance N is called `SERVICE.NAME.N`."""
@@ -56,7 +56,7 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     @property
     def size_milli(self) -> int:
-        """Raises InvalidInput."""
+        """Return the size in thousandths of a MiB. Raises InvalidInput."""
         return milli_of("volume.size", self.size, sized=True)
 
     def id_of(self, service: str, index: int) -> str:
@@ -64,7 +64,7 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         return f"{service}.{self.name}.{index}"
 
     def check(self, service: str) -> None:
-        """Raises InvalidInput."""
+        """Raise InvalidInput for the first invalid field."""
         problem = volume_id_error(self.name) or volume_id_error(self.id_of(service, MAX_INSTANCE_VOLUMES))
         if problem:
             raise InvalidInput(f"volume.name: {problem}")
@@ -93,7 +93,9 @@ _PROBES = (HTTP, HTTPS, TCP, COMMAND, "shell")
 
 
 class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A readiness check. Exactly one of `http`, `https`, `tcp`, `command` and `shell` is given."""
+    """The settings of a task's readiness check. Exactly one of `http`, `https`, `tcp`, `command` and `shell`
+    is given.
+    """
 
     http: str = ""
     """A path to request. The probe passes with a status from 200 to 399."""
@@ -108,7 +110,7 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     port: int | str | None = None
     """A name in `ports`, a variable or a number; default: PORT0. A published port means its container port."""
     headers: dict[str, str] = {}
-    """Headers of the request of `http` and `https`. They replace the probe's own, such as `Host`."""
+    """Headers of the HTTP request of `http` and `https`. They replace the probe's own, such as `Host`."""
     ipv6: bool = False
     """Connect to ::1 instead of 127.0.0.1, for a program that listens only on IPv6."""
     delay: Duration = "1s"
@@ -184,7 +186,7 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class HealthCheckTable(CheckTable, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A health check."""
+    """The settings of a task's health check."""
 
     grace: Duration = "1m"
     """Failures do not count for this long after the task's start, unless a probe has passed."""
@@ -247,7 +249,7 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     """Paths that the image declares with `VOLUME`, and that need no volume because their data may be lost."""
 
     def to_spec(self, where: str) -> ContainerSpec:
-        """Raises InvalidInput naming the field, the value and the fix."""
+        """Return the protocol's ContainerSpec. Raises InvalidInput naming the field, the value and the fix."""
         stand_ins = self._stand_ins(where)
         spec = ContainerSpec(
             image=self.image,

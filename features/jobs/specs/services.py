@@ -34,14 +34,21 @@ from mesos_actor.protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from mesos_actor.protocol.validation.mounts import mounts_error
 
 SHUTDOWN_DELAY_MS = 3_000
-"""The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
+"""The default `shutdown_delay` of a service with ports. Covers the polling interval, the DNS TTL and a proxy's own
+interval.
+"""
 START_FIRST = "start-first"
+"""The update order in which a replacement starts before the old instance stops."""
 STOP_FIRST = "stop-first"
+"""The update order in which the old instance stops before its replacement starts."""
 PERCENTAGE = re.compile(r"([1-9][0-9]?|100)%")
+"""The pattern of a percentage in `update.parallel`."""
 
 
 class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """How a changed service replaces its instances. (Marathon: upgradeStrategy; the values of `order` are Docker's)"""
+    """The settings of a service's rolling update, which replaces its instances after a change. (Marathon:
+    upgradeStrategy; the values of `order` are Docker's)
+    """
 
     parallel: int | str = 1
     """How many instances are replaced at a time: a number, or a percentage of the instances such as `"25%"`, which is
@@ -85,7 +92,7 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """N instances of one task, kept running."""
+    """The spec of a service: N instances of one task, kept running."""
 
     of_the_service: ClassVar = (
         "instances",

@@ -26,18 +26,22 @@ from mesos_actor.protocol.resources.bundle import Resources, port_resources
 from mesos_actor.protocol.resources.text import shown
 
 MAX_SIDECARS = 10
+"""The most sidecars of one task, and also the most init steps."""
 MAX_GROUPS_PER_VERSION = 300
-"""Instances with sidecars of one version in one Accept, which has at most 1,000 operations."""
+"""The most instances with sidecars of one version in one Accept, which has at most 1,000 operations."""
 _INHERITED = re.compile(r"PORT\d+|PORT_[A-Z0-9_]+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
 OF_THE_MAIN_TASK = ("ports", "constraints", "gpu_model", "gpu_mem", "placement", "max_agent_losses", "readiness_check")
+"""The keys that apply to a whole task group, and that a sidecar therefore may not set."""
 
 
 MAX_ASKED = 25
-"""Constraints and secrets of a task in the query `fit`."""
+"""The most constraints and secrets of a task in the query `fit`."""
 
 
 class SidecarSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One sidecar. It sees the main task's ports, index and item in its environment."""
+    """The spec of a sidecar, a command that runs beside a main task. It sees the main task's ports, index and item in
+    its environment.
+    """
 
     name: str
     """The sidecar's name, unique among the task's sidecars. Its task id is `MAIN_TASK:NAME`."""
@@ -77,7 +81,9 @@ class TaskWithSidecars(Task, frozen=True):
 
 
 class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One init step. It has the variables, secrets, files, user, umask and container of its task."""
+    """The spec of an init step, a command that runs before a task. It has the variables, secrets, files, user, umask
+    and container of its task.
+    """
 
     name: str
     """The step's name, unique among the task's steps and sidecars. Its task id is `MAIN_TASK:NAME`."""
@@ -135,7 +141,7 @@ class _InitStep(SidecarSpec, frozen=True, kw_only=True):
 
 
 class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A task that may have sidecars."""
+    """The spec of a task together with its sidecars and init steps."""
 
     sidecar: tuple[SidecarSpec, ...] = ()
     """Up to 10 further commands that start and end with each task, on its host. If a sidecar fails, the task fails."""

@@ -1,4 +1,4 @@
-"""The table `[[template]]` of a spec."""
+"""The table `[[template]]` of a job file, which describes a file that is rendered into a task's sandbox."""
 
 from __future__ import annotations
 
@@ -13,12 +13,15 @@ from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.templates import templates_error
 
 RESTART = "restart"
+"""The value of `on_change` that restarts the task."""
 NOTHING = "nothing"
+"""The value of `on_change` that leaves the task alone."""
 READ_BY_COMMANDS = "only mesos-actor's commands read files; give the file's content"
+"""The beginning of the error for a key that still names a local file, which only the commands read."""
 
 
 class TemplateTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A file that is made from a template."""
+    """The spec of a file in a task's sandbox that is made from a template."""
 
     path: str
     """Where the file is, relative to the sandbox."""

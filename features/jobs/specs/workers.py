@@ -1,4 +1,4 @@
-"""The `[[service]]` tables of a batch: the workers of its driver."""
+"""The `[[service]]` tables of a batch: worker services that start and end with the batch's task, their driver."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
 
 MAX_SERVICES = 10
+"""The most worker services of one batch."""
 _REFUSED_KEYS = {
     "role": "is that of the batch",
     "priority": "is that of the batch",

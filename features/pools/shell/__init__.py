@@ -1,1 +1,1 @@
-"""The port that calls providers, and one module for each provider."""
+"""The master's port that calls the providers of pool hosts, and one module for each provider."""

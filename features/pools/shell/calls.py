@@ -1,4 +1,4 @@
-"""Carries out one call: chooses the provider, and writes the script with which a host joins."""
+"""Carries out one call to a provider of hosts: chooses the provider, and writes the script with which a host joins."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The provider that runs the operator's own commands, on the leading master."""
+"""The provider of pool hosts that runs the operator's own commands, on the leading master."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from mesos_actor.features.pools.spec import CommandTable
 
 
 class CommandProvider:
-    """A `Provider`. Values reach the commands as variables, so nothing needs quoting."""
+    """A `Provider` that starts and ends hosts with the operator's shell commands. Values reach the commands as
+    variables, so nothing needs quoting.
+    """
 
     def __init__(self, table: CommandTable, facts: PoolFacts) -> None:
         self._table = table

@@ -17,14 +17,23 @@ from mesos_actor.features.pools.shell.provider import PoolFacts, ProviderError
 from mesos_actor.features.pools.spec import Ec2Table
 
 CLUSTER_TAG = "mesos-actor:cluster"
+"""The EC2 tag that holds the cluster's id."""
 POOL_TAG = "mesos-actor:pool"
+"""The EC2 tag that holds the pool's name."""
 HOST_TAG = "mesos-actor:host"
+"""The EC2 tag that holds the host's name."""
 LIVE_STATES = ["pending", "running", "stopping", "stopped"]
+"""The states of an EC2 instance that runs or could run again."""
 CREDENTIAL_ERRORS = ("AuthFailure", "ExpiredToken", "InvalidClientTokenId", "RequestExpired", "SignatureDoesNotMatch")
+"""The EC2 error codes after which the credentials are read again."""
 ATTEMPTS = 2
+"""The most attempts of one call to the EC2 API."""
 PAGE_SIZE = 100
-"""Parsing a page holds the interpreter's lock, which the master needs too."""
+"""The EC2 instances in one page of a listing. Parsing a page holds the interpreter's lock, which the master
+needs too.
+"""
 MAX_CLIENTS = 16
+"""The most EC2 clients that are cached."""
 
 _making_client = threading.Lock()
 
@@ -42,7 +51,9 @@ def make_client(region: str, profile: str, endpoint_url: str, timeout_s: int) ->
 
 
 class Ec2Provider:
-    """A `Provider`. The call that creates an instance also tags it, so there is none without its marks."""
+    """A `Provider` whose hosts are EC2 instances. The call that creates an instance also tags it, so there is none
+    without its marks.
+    """
 
     def __init__(self, table: Ec2Table, facts: PoolFacts) -> None:
         self._table = table

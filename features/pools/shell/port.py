@@ -1,4 +1,6 @@
-"""The `providers` port of a master. Each call runs in a thread of its own, and is answered once, by its deadline."""
+"""The `providers` port of a master, which calls the providers of pool hosts. Each call runs in a thread of its own, and
+is answered once, by its deadline.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +22,19 @@ from mesos_actor.transport.invitations import PREFIX, Token
 from mesos_actor.transport.security import Keys
 
 ACCEPTS: Mapping[type[Message], Sender] = {CallProvider: Sender.PORT}
+"""The messages that the port accepts, and who may send each."""
 MAX_THREADS = 1_000
+"""The number of the process's threads at which further provider calls are refused."""
 MAX_ERROR_CHARS = 500
+"""The most characters that are kept of a provider's error, from its end."""
 LAST_WORDS_US = 1_000_000
-"""After the deadline, a provider has this long to report its own timeout."""
+"""The time after a call's deadline in which a provider may still report its own timeout."""
 
 
 class ProvidersPort(BasePort):
-    """`keys` and `masters` return the cluster's present ones, for the tokens of new hosts."""
+    """The master's port that calls the providers of pool hosts. `keys` and `masters` return the cluster's present keys
+    and masters, for the tokens of new hosts.
+    """
 
     def __init__(self, keys: Callable[[], Keys | None], masters: Callable[[], Sequence[str]]) -> None:
         self._keys = keys
@@ -41,7 +48,7 @@ class ProvidersPort(BasePort):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
     def close(self) -> None:
-        """Calls that run are left to themselves. The next leader finds what they have started."""
+        """Close the port, without stopping the calls that run. The next leader finds what they have started."""
         for deadline in self._unanswered.values():
             deadline.cancel()
         self._unanswered.clear()

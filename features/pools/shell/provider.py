@@ -1,4 +1,4 @@
-"""What a provider of hosts must do, and how one runs a program.
+"""The interface of a provider of pool hosts, and a helper with which providers run programs.
 
 The port makes a provider for each call, in a thread of its own. So a method may block, and keeps no state.
 """
@@ -15,28 +15,34 @@ from typing import NamedTuple, Protocol
 from mesos_actor.protocol.resources.bundle import Resources
 
 MAX_OUTPUT_BYTES = 4 << 20
+"""The most output that a provider's program may print."""
 MAX_ERROR_BYTES = 4 << 10
+"""How much of the end of a failed program's output is read for the error."""
 
 
 class ProviderError(Exception):
-    """A call has failed. The text has the provider's own words, and `status` shows it."""
+    """The error of a failed call to a provider of hosts. The text has the provider's own words, and `status`
+    shows it.
+    """
 
 
 class PoolFacts(NamedTuple):
-    """What a provider knows besides its own table of the pool's file."""
+    """The facts about a pool that its provider gets besides its own table of the pool's file."""
 
     cluster_id: str
     pool: str
     resources: Resources
-    """Of each host."""
+    """The resources of each host."""
     lifetime_s: int
     """How long a host lasts; 0: until it is terminated."""
     timeout_s: float
-    """The call must be over by then."""
+    """The time within which the call must be over."""
 
 
 class Provider(Protocol):
-    """Knows instances by the names of their hosts, which are never used twice. Each method raises ProviderError."""
+    """The interface of a provider that launches, lists and terminates a pool's machines. It knows instances by the
+    names of their hosts, which are never used twice. Each method raises ProviderError.
+    """
 
     def launch(self, host: str, script: str) -> None:
         """Ask for one instance that runs the shell script, and mark it with the cluster, the pool and `host`."""

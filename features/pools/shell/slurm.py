@@ -13,13 +13,17 @@ from mesos_actor.isolation.allotment import AGENT_MEM_MB
 from mesos_actor.protocol.resources.bundle import MILLI
 
 ENDED_STATES = frozenset(("BF", "CA", "CD", "DL", "F", "NF", "OOM", "PR", "TO"))
-"""A job in any other state may run, also in one that a later Slurm adds."""
+"""The Slurm states of a job that has ended. A job in any other state may run, also in one that a later Slurm adds."""
 OPTION_VARIABLES = ("SBATCH_", "SQUEUE_", "SCANCEL_")
-"""These could multiply a job, or hide it."""
+"""The prefixes of the environment variables that set options of Slurm's commands. Those could multiply a job, or hide
+it.
+"""
 
 
 class SlurmProvider:
-    """A `Provider`. The marks are in the job's name, since some sites overwrite its comment."""
+    """A `Provider` whose hosts are Slurm jobs. The marks are in the job's name, since some sites overwrite
+    its comment.
+    """
 
     def __init__(self, table: SlurmTable, facts: PoolFacts) -> None:
         self._table = table

@@ -1,4 +1,6 @@
-"""A master copies the needed workdirs that it lacks, because a service can outlive every master that it was sent to."""
+"""The catch-up by which a master copies the needed workdirs that it lacks from other masters. A service can outlive
+every master that its workdir was sent to.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,9 @@ Ask = Callable[[AskArchive, Callable[[ArchiveAnswer | None], None]], None]
 
 
 class CatchUp:
-    """Copies one piece at a time. If an answer is lost, the copying rests until the next collection begins it anew."""
+    """A master's copier of missing workdirs, which fetches one piece at a time from the other masters. If an answer is
+    lost, the copying rests until the next collection begins it anew.
+    """
 
     def __init__(self, ask_all_masters: Ask, ask_own_store: Ask) -> None:
         self._ask_all_masters = ask_all_masters

@@ -28,13 +28,17 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 ACCEPTS: Mapping[type[Message], Sender] = {WorkdirPiece: Sender.PORT}
+"""The messages that the port accepts, and who may send each."""
 AGENT = local("agent")
+"""The address of the agent actor in this process."""
 _NO_ANSWER = "the masters do not answer (see: mesos-actor status)"
 _POLL_S = 0.1
 
 
 class WorkdirsPort:
-    """`download` is the agent's `Sources.download_workdir`."""
+    """The agent's port that downloads workdir archives from the masters. `download` is the agent's
+    `Sources.download_workdir`.
+    """
 
     def __init__(self) -> None:
         #: The token of each download -> where its thread waits for answers. A request's id is `TOKEN-OFFSET`.

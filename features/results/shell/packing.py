@@ -21,19 +21,24 @@ from mesos_actor.protocol.validation.workdirs import MAX_WORKDIR_BYTES, WorkdirN
 from mesos_actor.runtime.progress import activity
 
 MAX_FILES = 100_000
+"""The most files in a workdir."""
 MAX_NAMED = 5
+"""The most paths that a message about a workdir names."""
 MAX_MEASURED_FILES = 5_000
-"""Of each ignored directory. A data set may have millions."""
+"""The most files that are measured in each ignored directory. A data set may have millions."""
 MAX_MEASURED_PATHS = 1_000
+"""The most ignored paths whose sizes are measured."""
 RESERVED_NAMES = ("stdin", "stdout", "stderr")
-"""The sandbox has files of its own with these names."""
+"""The file names that the sandbox itself uses, and that are therefore reserved in a workdir."""
 _GIT = ("git", "-c", "safe.bareRepository=explicit")
 """A folder that merely looks like a repository may be a task's result, so git must not read settings from it."""
 _ADVICE = "list what the job does not need in .gitignore (and `git rm --cached` it), and keep data on the hosts"
 
 
 class Folder:
-    """The files of the directory `path`. Raises InvalidInput if they cannot be listed, or are too many or too large."""
+    """A local folder that is to be packed as a workdir: the files of the directory `path`. Raises InvalidInput if they
+    cannot be listed, or are too many or too large.
+    """
 
     def __init__(self, path: str) -> None:
         self._top = Path(path)
@@ -156,7 +161,9 @@ class Folder:
         return WorkdirName(hashlib.file_digest(file, "sha256").hexdigest(), size_bytes)
 
     def _pack_file(self, archive: tarfile.TarFile, name: str) -> None:
-        """Like git, it keeps a link as a link, and of a file's attributes only whether the file is executable."""
+        """Add a file to the archive. As in git, a link stays a link, and the only attribute kept is whether the file is
+        executable.
+        """
         path = self._top / name
         entry = tarfile.TarInfo(name)
         if path.is_symlink():

@@ -1,4 +1,5 @@
-"""The port `results` of a master. For its own master it asks the others; for those it uses only its store.
+"""The port `results` of a master, which replicates saved results and workdirs. It passes its own master's requests to
+all masters, and answers those of the others from its store alone.
 
 Pieces never change, so they need no order and no consensus. A piece is saved once a majority has it, and therefore it
 is lost if a majority lacks it. A master that was away asks the others for what it lacks, and copies only workdirs.
@@ -39,15 +40,19 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AskArchive, ArchiveAnswer, CollectWorkdirs), Sender.KEY_HOLDER)
+"""The messages that the port accepts, and who may send each."""
 MAX_SAVES = 32
+"""The most open save requests of all agents. Further ones are dropped, and their senders repeat them."""
 MAX_READS = 32
-"""The open requests of all agents, and of each reader. Further ones are dropped, and their senders repeat them."""
+"""The most open read requests of each reader. Further ones are dropped, and their senders repeat them."""
 MAX_WORK = 256
-"""The requests that wait for the disk."""
+"""The most requests that wait for the disk."""
 PATIENCE_US = 200_000
 """How long a request that has failed at a majority waits for the other masters."""
 EXPIRY_US = 5_000_000
+"""The time after which a request that lacks the other masters' answers is forgotten."""
 PRUNE_US = 3_600_000_000
+"""The interval at which expired results are deleted."""
 _OWN = Address("")
 
 T = TypeVar("T")
@@ -93,7 +98,9 @@ class _Poll(Struct, eq=False):
 
 
 class ResultsPort:
-    """The arguments are those of `HistoryPort`. The database is opened at its first use."""
+    """The master's port that stores results and workdirs on a majority of the masters, and reads them back. The
+    arguments are those of `HistoryPort`. The database is opened at its first use.
+    """
 
     def __init__(
         self,
@@ -200,7 +207,9 @@ class ResultsPort:
     # -- the own store ------------------------------------------------------------------------------------------------
 
     def _use_store(self, question: AskArchive, then: Callable[[ArchiveAnswer | None], None]) -> None:
-        """A read that fails has no answer, because it does not show that the piece is missing."""
+        """Answer a request from this master's store. A read that fails has no answer, because it does not show that the
+        piece is missing.
+        """
 
         def done(result: ArchiveAnswer | str | None) -> None:
             self._work -= 1

@@ -1,4 +1,4 @@
-"""A client sends a folder to the masters, unless they have it already."""
+"""Uploads a client's folder to the masters, unless they have it already."""
 
 from __future__ import annotations
 
@@ -19,11 +19,13 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity
 
 MAX_ATTEMPTS = 10
-"""How often the sending begins again without a piece having been stored."""
+"""The most times that an upload begins again without a piece having been stored."""
 
 
 class Packable(Protocol):
-    """A `packing.Folder`, or a large file."""
+    """The interface of something that can be packed and uploaded to the masters: a `packing.Folder`, or a
+    large file.
+    """
 
     def pack(self, file: BufferedRandom) -> WorkdirName:
         """Write the content to the empty `file`, and return its name, without a team."""

@@ -26,12 +26,15 @@ from mesos_actor.protocol.shared_reads import with_others
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 ROW_BYTES = 200
-"""What a piece counts besides its path and content."""
+"""The size that a stored piece counts besides its path and content."""
 MAX_POSITION = 1 << 62
+"""The largest position of a piece in a file, so that it fits an SQLite integer."""
 FULL = "the masters have no space for the files (results_max_bytes)"
+"""The refusal for files for which the store has no space."""
 TEAM_FULL = "the job's team has no space left in its half of the masters' results_max_bytes"
+"""The refusal for files of a team that has used up its half of the store."""
 UNCLAIMED_US = 1_800_000_000
-"""A workdir that no job names is kept this long in any case. Its job may be about to be submitted."""
+"""The least time for which a workdir that no job names is kept. Its job may be about to be submitted."""
 _NO_JOB = FrameworkId("")
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS sandboxes (
@@ -46,7 +49,9 @@ _PIECES = "FROM pieces WHERE sandbox = ? AND path = ? AND is_data = ?"
 
 
 class ResultStore:
-    """Use it on one thread. All methods raise sqlite3.Error, after which the object must be replaced."""
+    """One master's SQLite store of saved results and workdirs. Use it on one thread. All methods raise sqlite3.Error,
+    after which the object must be replaced.
+    """
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
@@ -241,7 +246,7 @@ class ResultStore:
         return bool(stored * PIECE_BYTES < name.size_bytes)
 
     def _keep_workdir(self, workdir: str, now_us: int, max_bytes: int) -> str:
-        """Returns why a released workdir cannot be kept again."""
+        """Mark a workdir as needed. Returns why a released workdir cannot be kept again."""
         sandbox = self._sandbox_of(workdir)
         if sandbox is None:
             return ""

@@ -1,4 +1,4 @@
-"""What an agent's tasks may use of their host, as limited by CPU affinity, by cgroups, and by a Slurm job."""
+"""Finds how much of its host an agent's tasks may use, as limited by CPU affinity, by cgroups, and by a Slurm job."""
 
 from __future__ import annotations
 
@@ -12,12 +12,13 @@ from mesos_actor.isolation.cgroups.cpu_sets import numbers_of
 from mesos_actor.protocol.resources.bundle import MIB, MILLI
 
 SLURM_JOB = "SLURM_JOB_ID"
+"""The environment variable that holds the id of the Slurm job in which this process runs."""
 AGENT_MEM_MB = 128
-"""Of an allotment, only the agent's own processes need a part."""
+"""The memory of an allotment that is kept back for the agent's own processes."""
 
 
 class Allotment(NamedTuple):
-    """The tightest limits that were found; 0: none."""
+    """The tightest limits on the host's resources that an agent's tasks may use; 0 means no limit."""
 
     millicpus: int = 0
     mem_bytes: int = 0
@@ -72,5 +73,5 @@ def _read(file: Path) -> str:
 
 
 def _number(text: str) -> int:
-    """0 for what means no limit: nothing, `max` or `-1`."""
+    """Parse a limit. Returns 0 for a text that means no limit: nothing, `max` or `-1`."""
     return int(text) if text.isdecimal() else 0

@@ -1,4 +1,5 @@
-"""Says which directory a sandbox's checkpoint folder is, so that it is read and measured as a part of the sandbox.
+"""Records which directory is a sandbox's checkpoint folder, so that the folder is read and measured as a part of the
+sandbox.
 
 The link in the sandbox cannot say that, because the task may replace the link. So the agent keeps a note of its own.
 """
@@ -12,17 +13,20 @@ from typing import NamedTuple
 from mesos_actor.runtime.store import sync_directory
 
 NOTES = "checkpoint-links"
+"""The folder of the work directory that holds the notes about checkpoint folders."""
 
 
 class CheckpointLink(NamedTuple):
-    """The folder's `name` in the sandbox, and the path of its `directory`."""
+    """A link from a sandbox to its checkpoint folder: the folder's `name` in the sandbox, and the path of its
+    `directory`.
+    """
 
     name: str
     directory: str
 
 
 def _note_of(sandbox: str) -> str:
-    """A sandbox is `<work_dir>/sandboxes/<framework>/<container>`."""
+    """Return the path of a sandbox's note. A sandbox is `<work_dir>/sandboxes/<framework>/<container>`."""
     work_dir = sandbox.rsplit("/", 3)[0]
     return f"{work_dir}/{NOTES}/{sandbox.rpartition('/')[2]}"
 

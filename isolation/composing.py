@@ -37,7 +37,7 @@ from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.validation.container import DOCKER, LINUX
 
 GROUP = "mesos_actor.containerizers"
-"""The group of entry points."""
+"""The group of entry points under which other packages install containerizers."""
 Make = Callable[[ContainerizerConfig], Containerizer]
 
 
@@ -64,8 +64,9 @@ def _linux(config: ContainerizerConfig) -> Containerizer:
 
 
 def _docker(config: ContainerizerConfig) -> Containerizer:
-    """Raises ConfigError if no engine responds, unless this agent has used one before. That is an outage, and the
-    agent's other tasks must not be lost for it."""
+    """Build the containerizer for Docker Engine. Raises ConfigError if no engine responds, unless this agent has used
+    one before. That is an outage, and the agent's other tasks must not be lost for it.
+    """
     from mesos_actor.isolation.docker.containerizer import DockerContainerizer
     from mesos_actor.isolation.docker.engine import EngineError, open_engine
     from mesos_actor.isolation.docker.relay import RELAYS_DIRECTORY
@@ -98,6 +99,7 @@ def _docker(config: ContainerizerConfig) -> Containerizer:
 
 
 BUILT_IN: dict[str, Make] = {"process": _process, "linux": _linux, "docker": _docker}
+"""The factories of the built-in containerizers, by name."""
 
 
 def find(name: str) -> Make:
@@ -121,7 +123,7 @@ def find(name: str) -> Make:
 
 
 WITHOUT_LIMITS = "process"
-"""The kind that enforces no limits, so that any other is preferred for a container."""
+"""The kind of containerizer that enforces no limits, so that any other is preferred for a container."""
 
 
 MAX_MEASUREMENTS = 8
@@ -175,7 +177,9 @@ class _PendingRequest:
 
 
 class ComposingContainerizer:
-    """Routes to `by_kind`, which is in order of preference: the first is the default."""
+    """A containerizer that routes each request to one of several others. `by_kind` has them in order of preference: the
+    first is the default.
+    """
 
     def __init__(self, by_kind: Mapping[str, Containerizer]) -> None:
         assert by_kind, "at least one"

@@ -50,7 +50,9 @@ FindShortcut = Callable[[Command, Mapping[str, str]], Shortcut | None]
 
 
 class Containerizer(Port, Batching, Protocol):
-    """The containerizer port, plus `is_live`, which is called directly."""
+    """The interface of a containerizer: a port that runs an agent's containers, plus `is_live`, which is called
+    directly.
+    """
 
     def is_live(self, container_id: ContainerId) -> bool:
         """Whether the sandbox may be in use: its container has not exited, or the state is not known yet. Thread-safe.

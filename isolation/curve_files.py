@@ -1,4 +1,5 @@
-"""Stores each task's curve as JSON in `<work_dir>/curves/`, under the names that its sandbox has.
+"""Stores each task's curve (its resource usage over time) as JSON in `<work_dir>/curves/`, under the names that its
+sandbox has.
 
 A task cannot change its curve, and copies of its sandbox do not include it. The files are not synced: a curve that a
 power cut has damaged counts as none.
@@ -18,6 +19,7 @@ from mesos_actor.protocol.curves import Curve, add_sample
 from mesos_actor.protocol.messages.values import UseSample
 
 MAX_FILE_BYTES = 64 << 10
+"""The most bytes that are read of a curve's file."""
 _DECODER = msgspec.json.Decoder(Curve)
 
 
@@ -29,7 +31,9 @@ def _decode(data: bytes) -> Curve | None:
 
 
 class CurveFiles:
-    """Sandboxes are named by their paths. Use `add` and `read` on one thread."""
+    """The files that store tasks' curves of resource usage over time. Sandboxes are named by their paths. Use `add` and
+    `read` on one thread.
+    """
 
     def __init__(self, work_dir: Path) -> None:
         self._directory = work_dir / "curves"

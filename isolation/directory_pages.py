@@ -1,4 +1,4 @@
-"""Cuts a directory's sorted names into pages, and scans the directory once for all pages of a listing."""
+"""Paginates directory listings: cuts the sorted names into pages, and scans the directory once for all pages."""
 
 from __future__ import annotations
 
@@ -9,13 +9,17 @@ from bisect import bisect_right
 from itertools import islice
 
 MAX_NAMES = 1_000_000
-"""A directory with more entries cannot be listed. The unfinished listings together remember no more."""
+"""The most entries of a directory that can be listed, and the most names that all unfinished listings remember
+together.
+"""
 
 _Key = tuple[int, int]
 
 
 class DirectoryPages:
-    """Any thread may use it. A name that is added during a listing may be missing, as with readdir(3)."""
+    """A thread-safe reader of directory listings, page by page. A name that is added during a listing may be missing,
+    as with readdir(3).
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

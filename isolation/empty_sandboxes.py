@@ -20,13 +20,17 @@ from mesos_actor.isolation.pipeline.paths import TEMPORARY
 from mesos_actor.isolation.retention.tombstones import TombstoneFiles
 
 MAX_TEMPORARY_FOLDERS = 64
-"""An empty /tmp may have so many empty directories: the mount points of a work directory or program in the host's."""
+"""The most empty directories in a /tmp that still counts as empty. They are the mount points of a work directory or
+program in the host's /tmp.
+"""
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _FILES = TombstoneFiles("empty-sandboxes", "<HHIII")
 
 
 class Tombstone(NamedTuple):
-    """What a listing showed of an empty sandbox. The mode of a stream that had no file is 0."""
+    """The record that replaces a removed empty sandbox, with what a listing showed of it. The mode of a stream that had
+    no file is 0.
+    """
 
     stdout_mode: int = 0
     stderr_mode: int = 0

@@ -24,14 +24,17 @@ from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.resources.bundle import MIB, MILLI, Resource, Resources
 
 DEFAULT_MEM_MB = 1_024
+"""The memory that an agent offers if the host's cannot be measured."""
 DEFAULT_DISK_MB = 10_240
+"""The disk space that an agent offers if the host's cannot be measured."""
 DEFAULT_PORTS = ((31_000, 32_000),)
+"""The ports that an agent offers unless its operator declares others."""
 _KEPT_MEM_MB = 1_024
 _KEPT_DISK_MB = 5_120
 
 
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
-    """Measurements of the host; None where unavailable."""
+    """The measured resources of a host; None where a measurement is unavailable."""
 
     mem_bytes: int | None
     """Physical memory."""
@@ -41,7 +44,7 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Detected(msgspec.Struct, frozen=True):
-    """`resources` is everything an agent offers; `warnings` are sentences for the log."""
+    """The result of detecting a host's resources: all `resources` that the agent offers, and `warnings` for the log."""
 
     resources: Resources
     warnings: tuple[str, ...] = ()

@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from pathlib import Path  # the supervisor of each exec session imports this module
 
 NO_LINKS = linux_calls.RESOLVE_BENEATH | linux_calls.RESOLVE_NO_SYMLINKS
-"""For unpacking archives and layers: follow no symlinks."""
+"""The resolve flags for unpacking archives and layers: follow no symlinks."""
 INNER_LINKS = linux_calls.RESOLVE_BENEATH | linux_calls.RESOLVE_NO_MAGICLINKS
-"""For sandboxes and volumes: follow only symlinks that stay inside."""
+"""The resolve flags for sandboxes and volumes: follow only symlinks that stay inside."""
 ROOT_LINKS = linux_calls.RESOLVE_IN_ROOT | linux_calls.RESOLVE_NO_MAGICLINKS
-"""For a container's root: follow symlinks as if the directory were `/`."""
+"""The resolve flags for a container's root: follow symlinks as if the directory were `/`."""
 
 MAX_LINKS = 40
 """Maximum symlinks followed in one path (path_resolution(7): 40)."""

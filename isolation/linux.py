@@ -41,13 +41,15 @@ def tree_name(work_dir: Path) -> str:
 
 
 def network_key(work_dir: Path) -> str:
-    """What tells an agent's links and its nftables table from those of other agents on its host."""
+    """The key that distinguishes an agent's links and its nftables table from those of other agents on its host."""
     return tree_name(work_dir)[-_DIGEST_CHARACTERS:]
 
 
 class LinuxContainerizer(ProcessContainerizer):
-    """Runs each container in a cgroup, with the isolation that its command requests. The isolators in `more` run after
-    those of `isolators_of`. Raises Unusable listing the host's unmet requirements, or CgroupError."""
+    """The containerizer that runs each container in a cgroup, with the isolation that its command requests. The
+    isolators in `more` run after those of `isolators_of`. Raises Unusable listing the host's unmet requirements, or
+    CgroupError.
+    """
 
     def __init__(
         self,

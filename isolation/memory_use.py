@@ -1,4 +1,5 @@
-"""Memory in use: what a cgroup or a process **holds**, without what the kernel takes back before it kills.
+"""Measures the memory that a cgroup or a process **holds**: its usage without what the kernel can reclaim before it
+kills.
 
 So the cache of files is left out, whether they are read or mapped, and shared memory counts. Standard library only: the
 launcher imports this. Kernel documents: admin-guide/cgroup-v2.rst ("memory.stat") and filesystems/proc.rst.
@@ -10,9 +11,11 @@ import os
 from typing import NamedTuple
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+"""The size of a memory page."""
 RUSAGE_BLOCK_BYTES = 512
+"""The unit in which getrusage(2) counts blocks that were read and written."""
 _HUGE_PAGE_BYTES = PAGE_BYTES * (PAGE_BYTES // 8)
-"""What one page of page table entries covers."""
+"""The size of a huge page: what one page of page table entries covers."""
 _READ_BYTES = 65_536
 _GROWTH_BEFORE_EXEC_BYTES = 1 << 20
 
@@ -35,7 +38,7 @@ class ProcessMemory(NamedTuple):
     mapped_bytes: int = 0
     """The pages of files: its program, libraries and mapped data."""
     peak_bytes: int = 0
-    """The most of both together, since its exec."""
+    """The peak of the held and the mapped memory together, since the process's exec."""
 
     @property
     def held_peak_bytes(self) -> int:
@@ -44,7 +47,7 @@ class ProcessMemory(NamedTuple):
 
 
 def read_cgroup_memory(directory: str) -> CgroupMemory:
-    """Raises OSError, also if the cgroup has no memory controller."""
+    """Read the memory that is charged to a cgroup. Raises OSError, also if the cgroup has no memory controller."""
     before_bytes = int(_read(f"{directory}/memory.current"))
     stat = _read(f"{directory}/memory.stat")
     # Cache that comes or goes between two reads must not look like memory in use.
@@ -60,7 +63,7 @@ def read_cgroup_memory(directory: str) -> CgroupMemory:
 
 
 def read_process_memory(pid: int) -> ProcessMemory:
-    """All figures are 0 if the process has exited."""
+    """Read a process's resident memory. All figures are 0 if the process has exited."""
     status = _read_of_process(f"/proc/{pid}/status")
     return ProcessMemory(
         held_bytes=_sum(status, b"RssAnon:", b"RssShmem:") << 10,
@@ -81,7 +84,9 @@ def read_file_io_bytes(pid: int) -> int:
 
 
 class ChildPeaks:
-    """Corrects the `ru_maxrss` of this process's children, which the kernel begins at their parent's size."""
+    """Corrects the peak memory (`ru_maxrss`) of this process's children, which the kernel starts at their parent's
+    size.
+    """
 
     def __init__(self) -> None:
         self._inherited_bytes = 0

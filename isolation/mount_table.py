@@ -1,26 +1,31 @@
-"""Reads the host's mounts, which touches none of them. Standard library only: the launcher imports this."""
+"""Reads the host's mount table, without accessing any of the mounts. Standard library only: the launcher
+imports this.
+"""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
 MOUNTINFO = "/proc/self/mountinfo"
+"""The file that lists this process's mounts."""
 LOCAL_KINDS = frozenset(
     (
         *("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs"),
         *("tmpfs", "ramfs", "rootfs", "overlay", "squashfs", "erofs"),
     )
 )
-"""The file systems on a host's own disks."""
+"""The types of file systems that are on a host's own disks."""
 _ESCAPES = (("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\"))
 
 
 class Mount(NamedTuple):
+    """An entry of the host's mount table."""
+
     point: str
     kind: str
     """The type of its file system, such as `ext4`."""
     options: str = ""
-    """Those of its file system, separated by commas."""
+    """The options of its file system, separated by commas."""
 
 
 def unescape(path: str) -> str:

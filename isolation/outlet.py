@@ -1,4 +1,5 @@
-"""Connects from a team's network, so that a download or a pull reaches only what the team's containers reach.
+"""Opens connections from a team's network namespace, so that a download or a pull reaches only what the team's
+containers reach.
 
 A socket stays in the network namespace in which it was created, so only one thread enters the namespace. Names are
 resolved on the host, whose resolver may listen on its loopback.
@@ -17,16 +18,18 @@ from typing import NamedTuple
 from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNET, setns
 
 Connect = Callable[[tuple[str, int], float | None], socket.socket]
-"""Takes a host and port, and a timeout in seconds, as `socket.create_connection` does. Raises OSError."""
+"""A function that opens a connection, given a host and port and a timeout in seconds, as `socket.create_connection`
+does. Raises OSError.
+"""
 
 
 class Outlet(NamedTuple):
-    """A network namespace on the agent's bridge network."""
+    """A network namespace on the agent's bridge network, from which a team's downloads and pulls connect."""
 
     namespace: str
-    """Its path."""
+    """The namespace's path."""
     gateway: str
-    """The host's address there. It takes the place of `localhost`."""
+    """The host's address as seen from the namespace. It takes the place of `localhost`."""
 
 
 @contextmanager

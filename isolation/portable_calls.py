@@ -1,4 +1,4 @@
-"""Calls of the standard library that some builds of Python lack, on a host that has them.
+"""Fallbacks for functions of the standard library that some builds of Python lack, although the host supports them.
 
 A build has only what the headers of its own host declared, and conda's are built for glibc 2.17. There these functions
 go through the C library. Each raises OSError like its original. Standard library only: the launcher imports this.
@@ -19,7 +19,7 @@ _SPAWN_SETSIGDEF = 0x04
 _SPAWN_SETSIGMASK = 0x08
 _SPAWN_SETSID = 0x80
 _OPAQUE_BYTES = 512
-"""More than any of the C library's structures for posix_spawn takes."""
+"""The size of a buffer that holds any of the C library's structures for posix_spawn."""
 
 _syscalls: Any = None
 if sys.platform == "linux" and not (hasattr(os, "pidfd_open") and hasattr(os, "memfd_create")):

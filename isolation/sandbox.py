@@ -157,15 +157,17 @@ def _version(about: os.stat_result) -> str:
 MAX_READ_BYTES = PIECE_BYTES
 """Maximum file bytes per reply."""
 MAX_WAITING_READS = 1_000
-"""Reads that may wait for a team's thread."""
+"""The most reads that may wait for a team's thread."""
 TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; ask again later"
 
 MAX_PATH_BYTES = 4_096
+"""The longest path in a sandbox that can be requested."""
 MAX_WARNING_BYTES = 2_000
+"""The most bytes of a task's warnings that a reply includes."""
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (ReadFile, ListFiles, FindRemovals, CollectGarbage, MakeRoom, AddSamples), Sender.PORT
 )
-"""Only the agent may send requests, because it authorizes reads."""
+"""The messages that this port accepts. Only the agent may send requests, because it authorizes reads."""
 
 
 _BOOT_ID = boot_id()
@@ -173,7 +175,7 @@ _NO_ID = OperationId("")
 
 
 class ReadError(Exception):
-    """The file cannot be read. The message is returned to the requester."""
+    """The error raised when a file in a sandbox cannot be read. The message is returned to the requester."""
 
 
 def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) -> FileData:
@@ -261,8 +263,10 @@ def _of_stream(sandbox: str, name: str, offset_bytes: int, length_bytes: int) ->
 
 
 class FileSandbox:
-    """Manages `<work_dir>/sandboxes`. `is_live` returns whether a container is in use, and must be thread-safe.
-    `caches` are shrunk on a thread when space is needed, in their order."""
+    """The port (I/O adapter) that reads, lists and deletes the sandboxes in `<work_dir>/sandboxes`. `is_live` returns
+    whether a container is in use, and must be thread-safe. `caches` are shrunk on a thread when space is needed, in
+    their order.
+    """
 
     def __init__(
         self, work_dir: Path, is_live: Callable[[ContainerId], bool], caches: Sequence[ShrinkCache] = ()
@@ -343,7 +347,7 @@ class FileSandbox:
         return FileData(message.operation_id, 0, len(data), data, boot_id=_BOOT_ID)
 
     def _add_samples(self, message: AddSamples) -> str:
-        """Returns the last error, or ""."""
+        """Add the samples to their tasks' curves. Returns the last error, or ""."""
         problem = ""
         for sample in message.samples:
             try:

@@ -19,6 +19,7 @@ from mesos_actor.protocol.senders import Sender, may_send
 MAX_ENTRIES = 10_000
 """Limit on the entries listed of one directory."""
 ACCEPTS: Mapping[type[Message], Sender] = {InspectPath: Sender.PORT}
+"""The messages that this port accepts, and who may send each."""
 
 
 def inspect_path(work_dir: Path, question: InspectPath) -> PathContents:
@@ -40,7 +41,9 @@ def inspect_path(work_dir: Path, question: InspectPath) -> PathContents:
 
 
 class SandboxBrowser:
-    """Answers InspectPath. The agent checks the client's rights and bounds the number of open questions."""
+    """The port (I/O adapter) that lists and reads sandboxes for the agent's HTTP API, in answer to InspectPath. The
+    agent checks the client's rights and bounds the number of open queries.
+    """
 
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()

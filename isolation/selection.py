@@ -39,6 +39,7 @@ def unenforced(
 
 
 NOT_APART = "tasks are not kept apart: no limits or filters without cgroup v2; see: mesos-actor start --check"
+"""The warning of an agent that falls back to the isolation mode `process`."""
 
 Isolation = Literal["cgroups", "process"]
 

@@ -1,4 +1,6 @@
-"""Why a program did not start. Standard library only: the launcher imports this."""
+"""The error that says why a task's program did not start, and helpers that raise it. Standard library only: the
+launcher imports this.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,7 @@ from collections.abc import Iterator
 
 
 class SpawnError(Exception):
-    """The program did not start. `reason` is a ContainerFailed reason."""
+    """The error raised when a task's program did not start. `reason` is a ContainerFailed reason."""
 
     def __init__(self, reason: str, text: str) -> None:
         super().__init__(text)

@@ -32,26 +32,30 @@ from mesos_actor.isolation.outlet import Connect
 MAX_HEAD_BYTES = 32 << 10
 """Limit on a response's status lines and headers. http.client allows 6 MiB, which take it minutes to parse."""
 MAX_REDIRECTS = 10
+"""The most redirects that one HTTP request follows."""
 MAX_IDLE_CONNECTIONS = 8
+"""The most idle connections that are kept to one server."""
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _MALFORMED = "the URL, or the one to which the server redirects, is malformed"
 _REFUSED_TUNNEL = re.compile(r"Tunnel connection failed: (403|407)").search
 
 IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 CheckPeer = Callable[[IpAddress, int], None]
-"""Takes the address and port of a new connection, before anything is sent. Raises UrlError to refuse them."""
+"""A function that gets the address and port of a new connection, before anything is sent. Raises UrlError to refuse
+them.
+"""
 
 
 class UrlError(Exception):
-    """A URL cannot be opened, and a repeat would not help."""
+    """The error raised when a URL cannot be opened, and a repeat would not help."""
 
 
 class UntrustedCertificate(UrlError):
-    """No trusted CA vouches for the server."""
+    """The error raised when no trusted CA vouches for a server's certificate."""
 
 
 class ProxyRefusal(UrlError):
-    """The proxy refuses the login or the destination."""
+    """The error raised when an HTTP proxy refuses the login or the destination."""
 
 
 class Origin(NamedTuple):
@@ -77,8 +81,10 @@ def origin_of(url: str) -> Origin:
 
 
 class Proxy(NamedTuple):
+    """An HTTP proxy: its URL, and the authorization for it."""
+
     url: str
-    """Without the login, so that errors may show it."""
+    """The proxy's URL without the login, so that errors may show it."""
     authorization: str = ""
 
 
@@ -199,6 +205,8 @@ class _Sockets:
 
 def _connection_class(connect: Connect | None, check_peer: CheckPeer | None, sockets: _Sockets) -> type[HTTPConnection]:
     class Response(_Response):
+        """An HTTP response that registers its socket, so that `abort` can end a read."""
+
         def __init__(self, sock: socket.socket, debuglevel: int = 0, method: str | None = None) -> None:
             super().__init__(sock, debuglevel, method)
             try:
@@ -208,6 +216,8 @@ def _connection_class(connect: Connect | None, check_peer: CheckPeer | None, soc
                 raise
 
     class Connection(HTTPConnection):
+        """An HTTP connection that is opened by `connect`, or else checked by `check_peer`."""
+
         response_class = Response
 
         def _new_conn(self) -> socket.socket:
@@ -236,7 +246,8 @@ def _check_or_close(connected: socket.socket, check_peer: CheckPeer) -> None:
 
 
 class UrlOpener:
-    """Several threads may share one. `tls` is by default that of `make_tls_context`.
+    """An HTTP and HTTPS client for images and downloads, which several threads may share. `tls` is by default that of
+    `make_tls_context`.
 
     `connect` opens all connections, also those to a proxy. Without it, `check_peer` sees those that pass no proxy.
     """

@@ -1,4 +1,5 @@
-"""A zygote imports a program once and forks it on request, so that its processes start at once and share memory.
+"""A zygote (fork server): a process that imports a program once and forks it on request, so that the program's
+processes start at once and share memory.
 
 A request is one end of a socket pair, sent over the zygote's control socket. The zygote forks and never reads from it:
 settings and keys go to the child alone, and no child finds those of another in its memory. The zygote has no thread and
@@ -49,7 +50,9 @@ def serve(control: socket.socket) -> socket.socket:
 
 
 def fork_watched(connection: socket.socket) -> None:
-    """Return in a child. This process kills it when the requester hangs up, and tells the requester its status."""
+    """Fork, and return in the child. This process kills the child when the requester hangs up, and reports its status
+    to the requester.
+    """
     if not (pid := os.fork()):
         return
     waiting = select.poll()

@@ -17,6 +17,7 @@ from mesos_actor.protocol.messages.jobs import is_batch
 from mesos_actor.protocol.messages.registry import FrameworkRecord
 
 ENCODER = msgspec.msgpack.Encoder()
+"""The msgpack encoder with which the sizes of records are measured."""
 CHUNK_OVERHEAD_BYTES = 16
 """An upper bound on the bytes that encoding adds to a chunk of a job's log."""
 
@@ -37,10 +38,10 @@ class RegistryUsage(Struct, eq=False):
     live: int = 0
     """Frameworks that are subscribed or may resubscribe."""
     batches: int = 0
-    """How many of those are batches."""
+    """The number of live frameworks that are batches."""
     live_bytes: int = 0
     removed: list[tuple[int, FrameworkId]] = []
-    """(removal time, framework), oldest first."""
+    """The removed frameworks as (removal time, framework), oldest first."""
     removed_bytes: int = 0
     unarchived_bytes: int = 0
 
@@ -50,7 +51,9 @@ class RegistryUsage(Struct, eq=False):
 
 
 class Accounts:
-    """The accounts of all principals. Call `add` and `remove` for every change to a framework record."""
+    """The registry space that each principal's frameworks use. Call `add` and `remove` for every change to a framework
+    record.
+    """
 
     def __init__(self) -> None:
         self.of: dict[Principal, RegistryUsage] = {}

@@ -18,12 +18,15 @@ from mesos_actor.raft import slow_disks
 from mesos_actor.raft.node import RegistryPort
 
 SLOW_SYNC_US = 2_000
-"""After a sync that took this long, the next one runs in the background. A quicker one is not worth two more wakes."""
+"""The duration of a sync from which on the next sync runs in the background. A quicker one is not worth two
+more wakes.
+"""
 MAX_BACKGROUND_US = 200_000
-"""After this time the whole process waits for the sync. A master must not act as the leader for longer than an election
-takes while its replica cannot learn of one."""
+"""The longest time that a sync runs in the background before the whole process waits for it. A master must not act as
+the leader for longer than an election takes while its replica cannot learn of one.
+"""
 MAX_WAITING = 10_000
-"""The process also waits once this many messages have come for the replica."""
+"""The most messages that queue for the replica during a background sync. Then the whole process waits for the sync."""
 
 Action = Callable[[], object]
 Background = Callable[[Action, Action], Action]
@@ -32,7 +35,7 @@ for that end, and raises what `work` raised."""
 
 
 class BackgroundSyncPort(RegistryPort):
-    """A RegistryPort that uses `background` for slow syncs of its log."""
+    """A registry port that runs slow syncs of the Raft log in the background, through the function `background`."""
 
     def __init__(self, background: Background, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)

@@ -49,9 +49,13 @@ from mesos_actor.protocol.validation.quotas import update_error
 from mesos_actor.protocol.validation.time_limits import time_limits_error
 
 FORMAT = "mesos-actor registry"
+"""The value of the field `format`, which identifies a backup file."""
 VERSION = 1
+"""The version of the backup format that this release writes, and the newest that it reads."""
 AGENT_STATES = ("admitted", "unreachable", "gone")
+"""The states that an agent's record in a backup may have."""
 DIGEST_BYTES = 8
+"""The size of a backup's digest."""
 _SHOWN_CHARS = 60
 _TOKEN = re.compile(r"[0-9a-z]{0,32}", re.ASCII).fullmatch
 
@@ -64,7 +68,7 @@ Natural = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Backup(msgspec.Struct, frozen=True):
-    """The whole registry as of `index`."""
+    """A backup of the registry: all its records as of the log entry `index`."""
 
     cluster_id: ClusterId
     index: Natural

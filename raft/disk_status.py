@@ -14,8 +14,9 @@ from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.slow_disks import SyncTimer
 
 RETRY_US = 200_000
+"""The pause before a write that failed on a full disk is tried again."""
 STEP_DOWN_US = 1_000_000
-"""A leader with peers steps down after being unable to write for this long."""
+"""How long a leader with peers may be unable to write before it steps down."""
 
 
 class DiskStatus:

@@ -27,13 +27,17 @@ from mesos_actor.transport.descriptors import reserved
 SECTOR_BYTES = 512
 """The unit that a disk writes atomically."""
 MAX_OPEN_FILES = 4
-"""Descriptors kept open for appending. A log needs two: the current segment and the one just finished."""
+"""The most descriptors that are kept open for appending. A log needs two: the current segment and the one just
+finished.
+"""
 
 
 class Files(Protocol):
-    """A flat directory; names are `[a-z0-9.-]+`. All methods except `names` and `close` raise StorageError on a disk
-    failure, and so does every later write. `append` and `replace` raise DiskFull without changing anything, and may be
-    retried. If `sync` raises DiskFull, everything appended since the previous sync is discarded."""
+    """The interface of a replica's storage: a flat directory of files, whose names are `[a-z0-9.-]+`. All methods
+    except `names` and `close` raise StorageError on a disk failure, and so does every later write. `append` and
+    `replace` raise DiskFull without changing anything, and may be retried. If `sync` raises DiskFull, everything
+    appended since the previous sync is discarded.
+    """
 
     def names(self) -> list[str]:
         """The names of all files, sorted."""
@@ -74,9 +78,9 @@ class Files(Protocol):
 
 
 class DirectoryFiles:
-    """A real directory, created if missing and held by a lock file. Opening syncs its content, because a killed process
-    may have left data only in the page cache. `make_space` is called when the disk is full, and returns whether it
-    freed space.
+    """A replica's storage in a real directory, which is created if missing and held by a lock file. Opening syncs its
+    content, because a killed process may have left data only in the page cache. `make_space` is called when the disk is
+    full, and returns whether it freed space.
 
     Raises DiskFull if there is no space, StorageError if it cannot be opened or is locked (naming the holder).
     """

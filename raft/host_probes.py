@@ -1,4 +1,5 @@
-"""Tells a busy master from a lost one. Its host's kernel accepts a connection however long a handler or a sync takes.
+"""TCP probes that distinguish a busy master from a lost one. The kernel of a master's host accepts a connection however
+long a handler or a sync takes.
 
 A probe can only lengthen a timeout. So where probes fail, as behind a relay, the ordinary timeouts hold.
 """
@@ -12,9 +13,9 @@ from functools import partial
 from mesos_actor.protocol.ports import Outlet
 
 PROBE_US = 100_000
-"""How long a host has to accept the connection. Each election after a timeout is later by this."""
+"""How long a probed host has to accept the connection. Each election after a timeout is later by this."""
 VALID_US = 500_000
-"""How long the result of a probe counts."""
+"""How long the result of a probe stays valid."""
 
 Connect = Callable[[str], Callable[[], bool]]
 """Begins to connect to a master's `host:port`, without blocking. Returns a function that closes the connection, and
@@ -22,7 +23,7 @@ says whether it was accepted. Only the two kernels take part in between, so a st
 
 
 class HostProbes:
-    """At most one probe for each master."""
+    """The TCP probes of other masters' hosts and their recent results, at most one for each master."""
 
     def __init__(self, connect: Connect, outlet: Outlet) -> None:
         self._connect = connect

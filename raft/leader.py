@@ -15,11 +15,11 @@ from mesos_actor.raft.state_machine import Proposal, encode_proposal
 TRANSFER_S = 2.0
 """The timeout of a leadership transfer."""
 MAX_READS = 1_000
-"""Reads that wait for their round; more are refused."""
+"""The most linearizable reads that may wait for their round of heartbeats; more are refused."""
 REPLACE_SILENT_S = 3.0
-"""A replacement is abandoned if the new disk, which asks twice a second, is silent this long."""
+"""How long a replacement disk, which asks twice a second, may be silent before the replacement is abandoned."""
 MAX_BATCHES_AT_ONCE = 8
-"""AppendEntries messages sent to one follower at a time; more follow as it replies."""
+"""The most AppendEntries messages that are sent to one follower at a time; more follow as it replies."""
 
 
 class _Read(Struct, eq=False):
@@ -46,7 +46,7 @@ class _Replacement(Struct, eq=False):
 
 
 class Leadership:
-    """The leader state of one replica, reused for every term that it leads."""
+    """The state that a Raft replica keeps as leader, reused for every term that it leads."""
 
     def __init__(self, replica: LedReplica) -> None:
         self._replica = replica
@@ -56,7 +56,7 @@ class Leadership:
         self.round = 0
         """The number of the latest broadcast."""
         self._announced_index = 0
-        """The commit index in that broadcast."""
+        """The commit index in the latest broadcast."""
         self.progress: dict[str, FollowerProgress] = {}
         self._reads: list[_Read] = []
         self._transfer: _Transfer | None = None
@@ -126,13 +126,15 @@ class Leadership:
         self.changes.end()
 
     def use_members(self) -> None:
-        """Follow a new list. A removed master gets no more entries, so it never has an uncommitted removal."""
+        """Adopt a new list of members. A removed master gets no more entries, so it never has an uncommitted
+        removal.
+        """
         others = self._replica.members.others
         self.progress = {peer: progress for peer, progress in self.progress.items() if peer in others}
 
     @property
     def voters(self) -> dict[str, FollowerProgress]:
-        """`progress` without a master that is being added."""
+        """Return the followers' progress, without that of a master that is being added."""
         return {peer: progress for peer, progress in self.progress.items() if peer in self._replica.members.others}
 
     def flush(self) -> None:

@@ -57,7 +57,7 @@ __all__ = [
 ]
 
 SEGMENT_BYTES = 1 << 20
-"""A segment is closed at this size, which it may exceed by one turn's writes."""
+"""The size at which a segment of the log is closed. One turn's writes may exceed it."""
 ENTRY_OVERHEAD_BYTES = 32
 """The size that `entries` counts per entry in addition to its command."""
 
@@ -72,16 +72,16 @@ _STORAGE_ID = re.compile(r"[0-9a-f]{32}")
 
 
 class Identity(msgspec.Struct, frozen=True, array_like=True):
-    """Identifies the replica that owns a directory."""
+    """The record that identifies the replica that owns a directory: its name, its disk's id and its membership."""
 
     member: str
-    """Its replica's name, as `10.0.0.1:5050`."""
+    """The replica's name, such as `10.0.0.1:5050`."""
     members: tuple[str, ...]
-    """All replicas' names at its first start, sorted. Later the log says who they are."""
+    """The names of all replicas at this replica's first start, sorted. Later the log says who they are."""
     storage_id: str
     """This disk's id: 32 hex digits, never reused."""
     founding: bool = False
-    """It was initialized and its cluster is not founded yet."""
+    """Whether the disk was initialized, and its cluster is not founded yet."""
     base_digest: str = ""
     """The digest of the backup that this directory was restored from; empty if none."""
     learner: bool = False
@@ -93,9 +93,9 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     location: Location = Location()
     """Where the directory was when it was opened last."""
     joining: bool = False
-    """It belongs to a new master, which no operator has added yet."""
+    """Whether the disk belongs to a new master, which no operator has added yet."""
     removed: bool = False
-    """Its master was removed from the cluster."""
+    """Whether the disk's master was removed from the cluster."""
 
 
 def read_identity(files: Files) -> Identity | None:
@@ -160,7 +160,8 @@ class _Run:
 
 
 class Journal:
-    """The write-ahead log; use `create` or `open`. Entry 0 is the base: the snapshot's last entry, without command.
+    """The write-ahead log of a Raft replica; use `create` or `open`. Entry 0 is the base: the snapshot's last entry,
+    without command.
 
     After a StorageError from `sync`, `reset` or `trim`, the process must exit. DiskFull from `sync` or `reset` is the
     exception: nothing has changed, and the call may be retried.

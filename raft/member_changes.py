@@ -26,17 +26,22 @@ from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encod
 PATIENCE_S = 3.0
 """How long a change waits for a master to answer, and for the operator to ask again."""
 STORING_S = 20.0
-"""How long it waits for a new master that has answered before. One is silent while it stores the snapshot."""
+"""How long a change waits for a new master that has answered before. A master is silent while it stores the
+snapshot.
+"""
 FRESH_S = 1.0
-"""A master counts as present if it has answered within this time."""
+"""The time within which a master must have answered to count as present."""
 MAX_JOINING = 16
+"""The most masters that are remembered as waiting to be added."""
 
 CopyCheck = Callable[[Sequence[str]], bool]
-"""Whether a majority of these masters have all that the masters keep beside the registry."""
+"""A function that says whether a majority of the given masters have all the data that masters keep beside the
+registry.
+"""
 
 
 class LedReplica(Protocol):
-    """The part of Replica (replica.py) that its leader's side uses."""
+    """The interface of a Raft replica (replica.py) that the leader's code uses."""
 
     journal: Journal
     machine: RegistryStateMachine
@@ -57,7 +62,7 @@ class LedReplica(Protocol):
 
 
 class Replication(Protocol):
-    """The part of Leadership (leader.py) that a change uses."""
+    """The interface of the leader's replication (leader.py) that a membership change uses."""
 
     progress: dict[str, FollowerProgress]
     round: int
@@ -87,7 +92,9 @@ class _Change(Struct, eq=False):
 
 
 class MemberChanges:
-    """The one change that a leader prepares, and the masters that wait to be added."""
+    """The leader's state for adding or removing a master: the one change in preparation, and the masters that wait to
+    be added.
+    """
 
     def __init__(self, replica: LedReplica, replication: Replication) -> None:
         self._replica = replica

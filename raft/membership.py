@@ -38,10 +38,11 @@ from mesos_actor.raft.state_machine import FORMAT_VERSION, NamedDisks, RegistryS
 
 _CHANGING = (b"FoundCluster", b"ReplaceMember", b"ChangeMembers")
 MAX_CONTACTS = 64
+"""The most names of other masters that a disk remembers while it waits to become a member."""
 
 
 def removal_text(name: str) -> str:
-    """What a removed master tells its operator."""
+    """Return the message that a removed master shows to its operator."""
     return (
         f"master {name} was removed from its cluster; delete its work directory, and to use this host again, start it "
         "with --join and add it with: mesos-actor masters add"
@@ -49,7 +50,9 @@ def removal_text(name: str) -> str:
 
 
 class Membership:
-    """One replica's view of the membership. `identity` is replaced when it changes; the owner persists it."""
+    """One replica's view of which masters and disks are members of the Raft group. `identity` is replaced when it
+    changes; the owner persists it.
+    """
 
     def __init__(self, identity: Identity, machine: RegistryStateMachine) -> None:
         self.identity = identity
@@ -227,7 +230,7 @@ class Membership:
 
     @property
     def cluster_id(self) -> ClusterId:
-        """Empty while it is not known."""
+        """The cluster's id; empty while it is not known."""
         cluster = self.machine.state.cluster
         if cluster is not None:
             return ClusterId("") if self.identity.founding and self.identity.base_digest else cluster.cluster_id
@@ -237,7 +240,7 @@ class Membership:
 
     @property
     def contacts(self) -> list[str]:
-        """Whom a disk greets until it is a member."""
+        """The masters to which this disk sends Hello until it is a member."""
         return sorted({*self.identity.members, *self.names, *self._named} - {self.identity.member, ALONE})
 
     def settle(self) -> bool:
@@ -258,7 +261,7 @@ class Membership:
 
     @property
     def cluster_release(self) -> str:
-        """As in ClusterRecord. Before the founding, the oldest release among the masters."""
+        """The cluster's release, as ClusterRecord has it. Before the founding, the oldest release among the masters."""
         if self.machine.state.cluster is not None:
             return self.machine.state.cluster.release
         return min([str(releases.THIS), *self.releases.values()], key=releases.parse_release)

@@ -23,7 +23,9 @@ class _File(Struct, eq=False):
 
 
 class MemoryFiles:
-    """In-memory `Files`. `on_sync` is called when a `sync` or `replace` begins, to inject a crash or a delay."""
+    """An in-memory directory (`Files`) that stands in for a replica's disk, and can inject faults. `on_sync` is called
+    when a `sync` or `replace` begins, to inject a crash or a delay.
+    """
 
     def __init__(self, on_sync: Callable[[], None] | None = None) -> None:
         self.on_sync = on_sync

@@ -74,7 +74,7 @@ from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, Resul
 
 
 class SnapshotWriter:
-    """Saves snapshots of `replica` in `store`, and compacts the replica's log.
+    """Saves snapshots of a replica's state in `store`, and compacts the replica's log.
 
     A large snapshot is written in steps: 64 MiB at once can take longer than the election timeout.
     """
@@ -142,19 +142,23 @@ class SnapshotWriter:
 
 
 PEER_MESSAGES = (AppendEntries, Appended, RequestVote, Vote, InstallChunk, ChunkTaken, TakeOver, Hello)
+"""The Raft messages that replicas send to each other."""
 ACCEPTS: Mapping[type[Message], Sender] = {
     **dict.fromkeys((*PEER_MESSAGES, TransferLeadership, ChangeMasters, ReadRegistry), Sender.KEY_HOLDER),
     DescribeMember: Sender.ANYBODY,
     **dict.fromkeys((Propose, DiskSpace, ReportCondition, WhoLeads), Sender.PORT),
 }
+"""The messages that this port accepts, and who may send each."""
 APPLIED_A_TURN = 2_000
-"""Entries applied before other messages get their turn."""
+"""The most log entries that are applied before other messages get their turn."""
 COMPACT_AGAIN_S = 10.0
 """The retry delay for a snapshot that failed on a full disk."""
 FINISH_HEARD_S = 2
-"""An upgrade is finished only if every master has named its release so recently. A silent one may be going back."""
+"""The time within which every master must have reported its release for an upgrade to be finished. A silent master may
+be downgrading.
+"""
 MAX_PENDING = 20_000
-"""Proposals in the log that wait to be committed; past it further ones are refused."""
+"""The most proposals in the log that may wait to be committed; further ones are refused."""
 
 
 @lru_cache(maxsize=64)
@@ -169,12 +173,13 @@ def _mailbox_of(member: str, mailbox: str) -> Address:
 
 
 class RegistryPort:
-    """The registry's port. `me` and `members` are `host:port`; after the first start, the log says who the members
-    are. `open_files` opens the directory, which is at `location`. `observe(index, term, data)` is called for every
-    applied entry."""
+    """The port (I/O adapter) that runs a master's Raft replica of the registry. `me` and `members` are `host:port`;
+    after the first start, the log says who the members are. `open_files` opens the directory, which is at `location`.
+    `observe(index, term, data)` is called for every applied entry.
+    """
 
     urgent = True
-    """(See ports.Urgent.)"""
+    """This port's remote messages are handled before all others (see ports.Urgent)."""
 
     def __init__(
         self,
@@ -194,7 +199,7 @@ class RegistryPort:
         self.on_list: Callable[[MasterList], None] = lambda _list: None
         """Called when a change of the masters is applied, or found at the start."""
         self.begin_copy_check: Callable[[], CopyCheck] | None = None
-        """See MemberChanges."""
+        """Called when a change of the masters begins (see MemberChanges)."""
         self.connect: Connect | None = None
         """Probes the host of a silent master. Set it before `start`."""
         self._listed = MasterList()
@@ -339,7 +344,7 @@ class RegistryPort:
             self._log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
     def on_link_lost(self, node: Node) -> None:
-        """(See ports.LinkListener.)"""
+        """Handle the loss of the link to another process (see ports.LinkListener)."""
         name = node.removeprefix("tcp://")
         if name == self.replica.engine.leader:
             self.replica.on_link_lost(name, self._now_s())
@@ -727,7 +732,7 @@ class RegistryPort:
     # -- operators ----------------------------------------------------------------------------------------------------
 
     def own_and_others(self) -> tuple[str, tuple[str, ...]]:
-        """The names of this master and of the others; none of those while it waits to be added."""
+        """The names of this master and of the other masters. A master that waits to be added has no others."""
         others = () if self.replica.state == "joining" else self.replica.members.others
         return self.replica.name, tuple(name for name in others if name != ALONE)
 

@@ -27,9 +27,11 @@ from mesos_actor.raft.snapshot import Snapshot, SnapshotStore
 from mesos_actor.raft.state_machine import Image, RegistryStateMachine, encode_image
 
 ID_GAP = 100_000
-"""Ids skipped on import, so that those of agents and frameworks admitted after the backup are not reused."""
+"""The number of ids that an import skips, so that those of agents and frameworks admitted after the backup are not
+reused.
+"""
 MAX_RESTORES = 10
-"""Those whose skipped ids are remembered."""
+"""The number of latest restores whose skipped ids are remembered."""
 FIRST_INDEX = 2
 """The index of an imported registry's initial state: one after that of the empty log."""
 

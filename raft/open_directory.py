@@ -37,7 +37,7 @@ def names_at_start(
 
 
 class Opened(msgspec.Struct, frozen=True):
-    """A replica's durable state."""
+    """A replica's durable state, as loaded from its directory."""
 
     identity: Identity
     journal: Journal

@@ -26,20 +26,27 @@ from mesos_actor.raft.disk_status import DiskStatus
 from mesos_actor.raft.replica import Replica
 
 NOBODY = Address("")
+"""The empty address, which a refusal gives when it names no leader."""
 PIECE_BYTES = 1 << 20
+"""The most bytes of a registry export in one reply."""
 STEP_BYTES = 4 << 20
+"""The bytes of an export that are encoded in one step. A large export at once would take longer than the election
+timeout.
+"""
 STEP_PAUSE_US = 1_000
-"""An export is encoded in steps of this size. A large one would take longer than the election timeout."""
+"""The pause between two steps of encoding an export."""
 MAX_KEPT = 2
-"""Registry exports cached for reads in progress. The oldest is evicted, and its reader must start again."""
+"""The most registry exports that are cached for reads in progress. The oldest is evicted, and its reader must start
+again.
+"""
 MAX_READERS = 100
-"""Readers that wait for their first piece; more are refused."""
+"""The most readers that may wait for the first piece of an export; more are refused."""
 MAX_TRANSFERS = 100
-"""Operators that wait for a transfer; more are refused."""
+"""The most operators that may wait for a leadership transfer; more are refused."""
 
 
 class Request(NamedTuple):
-    """A request, with what the audit log says of it."""
+    """An operator's request to a replica, with the details that the audit log records."""
 
     sender: Address
     principal: Principal
@@ -54,7 +61,9 @@ class _Export:
         self.text = bytearray()
         self.is_complete = False
         self.readers: dict[OperationId, Request] = {}
-        """Those who have had to wait for it. Their retries get this state, because a newer one would take as long."""
+        """The readers that have had to wait for this export. Their retries get this state, because a newer one would
+        take as long.
+        """
         self._steps = encode_in_steps(records, index, term, now_us, self.text)
 
     def step(self) -> None:
@@ -168,7 +177,7 @@ class OperatorRequests:
     # -- adding and removing masters ----------------------------------------------------------------------------------
 
     def change(self, sender: Address, principal: Principal, message: ChangeMasters, leader: Address) -> None:
-        """Take the next step of a change, and say how it stands."""
+        """Take the next step of adding or removing a master, and report the state of that change."""
         replica = self._replica
         name = self._outlet.node.removeprefix("tcp://")
         if not replica.engine.leads:

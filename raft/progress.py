@@ -21,13 +21,15 @@ from mesos_actor.protocol.messages.registry import Followers
 from mesos_actor.raft.log import Journal
 
 WINDOW = 14
-"""After this many replies, which take five seconds when idle, a slower one is accepted too, because clocks drift."""
+"""The number of replies after which a clock sample with a slower round trip is accepted too, because clocks drift. They
+take five seconds when idle.
+"""
 APART_US = 1_000_000
-"""Larger offsets are reported to operators."""
+"""The offset between two masters' clocks from which on operators are warned."""
 
 
 class ClockOffset(Struct, eq=False):
-    """The clock offset of one other master. `ahead_us` is None before the first reply.
+    """An estimate of how far another master's clock is ahead of ours. `ahead_us` is None before the first reply.
 
     A simplified form of NTP (RFC 5905, section 8): it uses the recent reply with the shortest round trip, because the
     error is at most half the round-trip time.
@@ -53,13 +55,13 @@ class ClockOffset(Struct, eq=False):
 
 
 SILENT_S = 5.0
-"""A follower that has not answered for this long is reported. A restart takes less."""
+"""How long a follower may be silent before it is reported. A restart takes less."""
 MAX_BATCH_BYTES = 1 << 20
-"""The size of the entries in one message. A single larger entry is sent alone."""
+"""The most bytes of log entries in one message. A single larger entry is sent alone."""
 MAX_IN_FLIGHT_ENTRIES = 20_000
-"""Entries sent and not acknowledged; past it a follower gets heartbeats only."""
+"""The most entries that may be sent to a follower and not acknowledged. Beyond that, it gets only heartbeats."""
 CHUNK_BYTES = 1 << 18
-"""Snapshot bytes per message. The next chunk is sent when this one is acknowledged."""
+"""The bytes of a snapshot in one message. The next chunk is sent when this one is acknowledged."""
 
 
 class EncodedSnapshot(Struct, eq=False):
@@ -71,7 +73,9 @@ class EncodedSnapshot(Struct, eq=False):
 
 
 class FollowerProgress(Struct, eq=False):
-    """One follower. `match_index`: its last durable matching entry. `next_index`: the next to send, optimistically."""
+    """The leader's record of how much of the log one follower has. `match_index`: its last durable matching entry.
+    `next_index`: the next to send, optimistically.
+    """
 
     next_index: int
     answered_s: float
@@ -80,15 +84,15 @@ class FollowerProgress(Struct, eq=False):
     """After a rejection, send one message at a time until the logs match. (Otherwise each rejection in flight would
     cause everything to be resent.)"""
     round: int = 0
-    """The newest round that it has answered."""
+    """The newest round of heartbeats that the follower has answered."""
     clock: ClockOffset = field(default_factory=ClockOffset)
     counts: bool = True
     """False for a new disk that is not admitted yet: it receives the log but does not count towards a quorum."""
     blob: EncodedSnapshot | None = None
-    """The snapshot that it is being sent."""
+    """The snapshot that is being sent to the follower."""
     offset_bytes: int = 0
     syncs: Timings | None = None
-    """How long its last syncs took."""
+    """How long the follower's last syncs took."""
 
     def acknowledged(self, next_index: int) -> bool:
         """Record that the follower has all entries before `next_index`. Returns whether `match_index` advanced."""
@@ -141,7 +145,7 @@ class FollowerProgress(Struct, eq=False):
 
 
 class MasterConditions:
-    """The problems of the masters, and which of them were reported to the leading master in this term."""
+    """Tracks the masters' problems, and which of them were reported to the leading master in this term."""
 
     def __init__(self) -> None:
         #: other master -> how many seconds its clock was reported to be ahead
@@ -173,7 +177,7 @@ class MasterConditions:
         return bool(self._silent) or any(self._ahead_s.values()) or any(self._reported_disks.values())
 
     def forget(self, name: str) -> list[ReportCondition]:
-        """Return the conditions that end because a master is no longer one."""
+        """Return the conditions that end because the master `name` was removed."""
         self.disk_problems[name] = ""
         return [ReportCondition(f"clock of {name}", "")] if self._ahead_s.pop(name, 0) else []
 

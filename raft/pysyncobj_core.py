@@ -1,4 +1,5 @@
-"""The only module that uses pysyncobj, and only for terms, elections, the vote rule and the commit rule.
+"""The adapter to pysyncobj, which provides Raft's terms, elections, vote rule and commit rule. No other module uses
+pysyncobj.
 
 Stock pysyncobj 0.3.17 loses acknowledged writes under ordinary faults and unpickles untrusted data. So only the tick of
 `SyncObj` (campaigning, committing, stepping down) and its vote handling are used. The followers' log, replication,
@@ -34,6 +35,7 @@ from mesos_actor.runtime.socket_repair import restore_inet_ntop
 restore_inet_ntop()
 
 PINNED_VERSION = "0.3.17"
+"""The one version of pysyncobj that this module works with."""
 PINNED_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
 """The hash of pysyncobj/syncobj.py."""
 _OWN_NAME = "pysyncobj._mesos_actor_engine"
@@ -49,7 +51,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     election_min_ms: int = 500
     """The shortest silence of the leader after which a follower stands for election."""
     election_max_ms: int = 1_000
-    """The longest such silence."""
+    """The longest silence of the leader after which a follower stands for election."""
     heartbeat_ms: int = 100
     """The time between the leader's heartbeats."""
     idle_factor: float = 3.5
@@ -63,7 +65,8 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ElectionBackoff:
-    """Doubles the timeouts with each term that is over soon, and halves them for each SETTLED_S that a term lasts.
+    """Exponential back-off for Raft's election timeouts. It doubles them with each term that is over soon, and halves
+    them for each SETTLED_S that a term lasts.
 
     The first two elections in a row change nothing, since the second may be due to a split vote.
     """
@@ -96,7 +99,7 @@ class ElectionBackoff:
 
 
 class Hooks(Protocol):
-    """Callbacks from the engine to its owner."""
+    """Callbacks from the Raft engine to the replica that owns it."""
 
     def ask_for_vote(self, peer: str, term: int, last_index: int, last_term: int) -> None: ...
     def give_vote(self, peer: str, term: int) -> None: ...
@@ -217,14 +220,15 @@ class _Core(_SyncObj):  # type: ignore[misc]
         return False  # the owner applies, in bounded pieces
 
     def _checkCommandsToApply(self) -> None:
-        """Commands go into the log by `RaftEngine.append`."""
+        """Does nothing: commands go into the log by `RaftEngine.append`."""
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """The owner takes snapshots."""
+        """Does nothing: the owner takes snapshots."""
 
 
 class RaftEngine:
-    """A replica's term, vote, role and commit index. Times are seconds of the owner's monotonic clock.
+    """A wrapper of pysyncobj that keeps a replica's term, vote, role and commit index. Times are seconds of the owner's
+    monotonic clock.
 
     `tick` must be called only while everything in the journal is synced: it counts this replica's own copy.
     """
@@ -254,7 +258,9 @@ class RaftEngine:
         self.rebase(journal.first_index)
 
     def set_members(self, me: str, others: tuple[str, ...], now_s: float) -> None:
-        """Count majorities among these from now on. A new member has acknowledged nothing, and has just been heard."""
+        """Count majorities among these members from now on. A new member has acknowledged nothing, and has just been
+        heard.
+        """
         core = self._core
         before = self._peers
         self.me = me

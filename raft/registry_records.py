@@ -48,35 +48,43 @@ from mesos_actor.raft.accounts import Accounts, RegistryUsage, size_of
 VERSION = 9
 """The version of the rules for applying commands; all masters apply a command with the same version."""
 MAX_AGENTS = 100_000
-"""Agents of every state; when full, a lost ephemeral one is forgotten (Mesos: --registry_max_agent_count)."""
+"""The most agents in the registry, of every state. At the limit, a lost ephemeral one is forgotten (Mesos:
+--registry_max_agent_count).
+"""
 MAX_FRAMEWORKS = 10_000
-"""Live frameworks; at the limit, a new one is refused. Batches do not count."""
+"""The most live frameworks in the registry; at the limit, a new one is refused. Batches do not count."""
 MAX_BATCHES = 100_000
+"""The most live batches in the registry; at the limit, a new one is refused."""
 MIN_PASSED_BYTES = 1 << 10
-"""Smaller passed variables count as this much, which limits their number."""
+"""The least size that a job's passed variables count towards their limits, which bounds their number."""
 MAX_STATE_BYTES = 512 << 20
-"""The encoded size of all records, which must fit in a snapshot. Frameworks may use half; the rest is for agents. At
-the limit nothing new is admitted, but known agents that re-register may exceed it by half."""
+"""The limit on the encoded size of all records, which must fit in a snapshot. Frameworks may use half; the rest is for
+agents. At the limit nothing new is admitted, but known agents that re-register may exceed it by half.
+"""
 AMPLE_BYTES = 1 << 20
 """An upper bound on the size of one record."""
 
 
 class Applied(msgspec.Struct, frozen=True, gc=False):
-    """A successful command. `records` are the resulting records, `removed` the deleted keys."""
+    """The result of a registry command that has succeeded. `records` are the resulting records, `removed` the deleted
+    keys.
+    """
 
     records: tuple[AnyClusterRecord, ...] = ()
     removed: tuple[str, ...] = ()
 
 
 class NotApplied(msgspec.Struct, frozen=True, gc=False):
-    """Nothing changed. Reasons: those of ProposalRefused."""
+    """The result of a registry command that was refused and has changed nothing. The reasons are those of
+    ProposalRefused.
+    """
 
     reason: str
     text: str
 
 
 class RegistryState:
-    """All committed records that have not been deleted. Only `apply` changes them."""
+    """The registry's state in memory: all committed records that have not been deleted. Only `apply` changes them."""
 
     def __init__(
         self, max_agents: int = MAX_AGENTS, max_frameworks: int = MAX_FRAMEWORKS, version: int = VERSION
@@ -219,7 +227,7 @@ class RegistryState:
         self.tables[type(record)][name] = record
 
     def known(self, kind: type[Record], name: str) -> AnyClusterRecord | None:
-        """The record of this class and name."""
+        """Return the record of this class and name."""
         found: AnyClusterRecord | None = self.tables[kind].get(name)
         return found
 

@@ -1,4 +1,4 @@
-"""Applies commands to the replicated state. Only this module defines what a command changes.
+"""Applies commands to the registry's replicated state. Only this module defines what a command changes.
 
 `apply` is deterministic: the same commands in the same order give the same state everywhere, because time is part of
 the command and there is no randomness or process-dependent iteration order. Commands are idempotent: a repeat changes
@@ -106,16 +106,17 @@ from mesos_actor.raft.rules.command_rules import (
 )
 
 MAX_REMOVED_FRAMEWORKS = 10_000
-"""Records of removed frameworks. At the limit, the principal with the most loses its oldest."""
+"""The most records of removed frameworks that are kept. At the limit, the principal with the most loses its oldest."""
 MAX_WEIGHTS = 10_000
-"""Roles with a weight; when full, a new one is refused."""
+"""The most roles that may have a weight; a further one is refused."""
 MAX_SECRETS = 500
-"""Secrets that the principals of one team have set last."""
+"""The most secrets of one team. A secret counts for the principal that has set it last."""
 MAX_PASSED_BYTES = 64 << 20
+"""The limit on the size of the variables that one team's jobs were passed."""
 MAX_ALL_PASSED_BYTES = 192 << 20
-"""The passed variables of one team's jobs, and of all."""
+"""The limit on the size of the variables that all jobs together were passed."""
 MAX_REMOVED_MEMBERS = 32
-"""Removed masters that are remembered, so that one that returns can be told."""
+"""The most removed masters that are remembered, so that one that returns can be notified."""
 
 
 def apply(state: RegistryState, command: Command, principal: Principal = LOCAL) -> Applied | NotApplied:
@@ -146,7 +147,7 @@ def _found_cluster(state: RegistryState, command: FoundCluster) -> Applied:
 
 
 def _change_members(state: RegistryState, cluster: ClusterRecord, command: ChangeMembers) -> Applied:
-    """Never refuses, because the list has been in force since it entered the log."""
+    """Record the new list of masters. Never refuses, because the list has been in force since it entered the log."""
     # Sorted, because a master that has loaded a snapshot has the members in another order.
     before = {member.storage_id: member for _, member in sorted(state.members.items())}
     members = [
@@ -743,7 +744,9 @@ def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecre
 
 
 def _may_forget(agent: AgentRecord) -> bool:
-    """A forgotten agent cannot return, and the work directory of a lasting one has homes, volumes and results."""
+    """Whether the agent's record may be evicted. A forgotten agent cannot return, and the work directory of a lasting
+    one has homes, volumes and results.
+    """
     return agent.state == "unreachable" and agent.info.ephemeral
 
 

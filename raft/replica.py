@@ -52,18 +52,20 @@ HELLO_S = 0.5
 BUSY_S = 5.0
 """How long a master may be silent while its host accepts connections, unless the operator has set a timeout."""
 PROBED_AGAIN_S = (0.105, 0.15)
-"""The bounds of the time after which a follower asks again about its leader's host. A probe has ended by then."""
+"""The least and the most time after which a follower checks again whether its leader's host is up. A probe has ended by
+then.
+"""
 
 
 class Rest(Struct, eq=False):
-    """What stays the same while a replica only exchanges heartbeats."""
+    """The state of an idle Raft replica, which stays the same while the replica only exchanges heartbeats."""
 
     origin: Origin
     leader: str
     last_entry: tuple[int, int]
-    """Its index and term. It is committed."""
+    """The index and term of the log's last entry, which is committed."""
     followers: tuple[FollowerProgress, ...]
-    """Empty unless this replica leads."""
+    """The followers; empty unless this replica leads."""
     admitted: dict[str, Origin] = {}
     """Member -> the origin of its last message, which has passed the checks of `receive`."""
 
@@ -172,7 +174,7 @@ class Replica:
 
     @property
     def state(self) -> str:
-        """As in MemberDescription."""
+        """The replica's state, in the words of MemberDescription."""
         if self.members.waiting and not self.members.may_campaign:
             identity = self.members.identity
             if identity.founding:

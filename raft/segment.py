@@ -28,23 +28,27 @@ from mesos_actor.raft.files import SECTOR_BYTES
 from mesos_actor.runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
 
 Entry = tuple[bytes, int, int]
-"""`(command, index, term)`"""
+"""A log entry: `(command, index, term)`."""
 
 FORMAT_VERSION = 2
+"""The version of the segments' file format."""
 HEADER_BYTES = SECTOR_BYTES
+"""The size of a segment's header: one sector, which a disk writes atomically."""
 MAX_COMMAND_BYTES = 1 << 20
-"""A larger command is refused: it would hold up the replication of all others (etcd's default is 1.5 MiB)."""
+"""The largest command in the log. A larger one would hold up the replication of all others (etcd's default is
+1.5 MiB).
+"""
 MAX_VOTE_BYTES = 300
 """The maximum size of a member's name: enough for a 253-byte host name and a port, and small enough for a header."""
 MAX_BODY_BYTES = MAX_COMMAND_BYTES + 64
-"""A record that claims a longer body is invalid."""
+"""The largest body of a record. A record that claims a longer one is invalid."""
 
 _MAGIC = b"mactlog\n"
 _RECORD_MAGIC = b"\xd5R"
 _RECORD = struct.Struct("<2sIII")
 _RECORD_BYTES = _RECORD.size
 _CHECKED_FROM = 6
-"""The checksum covers a record from here on: its length, its batch and its body."""
+"""The offset in a record from which the checksum covers it: its length, its batch and its body."""
 _LENGTH = struct.Struct("<H")
 _LENGTH_AND_BATCH = struct.Struct("<II")
 _SEED = struct.Struct("<16sQ")
@@ -55,11 +59,13 @@ REPAIR = (
     "run; a single master goes on from a backup, or from what `mesos-actor registry export --work-dir` can read of it; "
     "see docs/operate/recovery.md"
 )
+"""The advice that ends an error about a damaged log."""
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True):
-    """The state at the segment's start: the log ended with entry `index` of `term`, and `vote` was cast in
-    `current_term`. `reset`: all earlier segments are obsolete, and that entry is in a snapshot."""
+    """The header of a segment of the Raft log. At the segment's start, the log ended with entry `index` of `term`, and
+    `vote` was cast in `current_term`. `reset`: all earlier segments are obsolete, and that entry is in a snapshot.
+    """
 
     storage_id: bytes
     sequence: int
@@ -76,7 +82,7 @@ class Header(msgspec.Struct, frozen=True, array_like=True):
 
 
 class EntryRecord(msgspec.Struct, frozen=True, array_like=True, tag="e", gc=False):
-    """A log entry. It replaces all earlier entries from `index` on."""
+    """A record in a segment that holds one entry of the Raft log. It replaces all earlier entries from `index` on."""
 
     index: int
     term: int
@@ -84,7 +90,7 @@ class EntryRecord(msgspec.Struct, frozen=True, array_like=True, tag="e", gc=Fals
 
 
 class VoteRecord(msgspec.Struct, frozen=True, array_like=True, tag="v", gc=False):
-    """The current term, and whom this disk has voted for in it."""
+    """A record in a segment that holds the current Raft term, and whom this disk has voted for in that term."""
 
     term: int
     vote: str | None
@@ -143,7 +149,7 @@ def encode_record(record: AnyRecord, seed: int, batch: int) -> bytes:
 
 
 class Replayed:
-    """The state rebuilt from the segments read so far. `entries[0]` is the base."""
+    """The state of the Raft log, rebuilt from the segments that were read so far. `entries[0]` is the base."""
 
     def __init__(self) -> None:
         self.entries: list[Entry] = []

@@ -1,4 +1,6 @@
-"""Times a replica's syncs. The leader names the masters whose disks are slow, and hands over if its own is one."""
+"""Detects masters with slow disks by timing their syncs. The leader reports those masters, and transfers its leadership
+if its own disk is slow.
+"""
 
 from __future__ import annotations
 
@@ -12,25 +14,29 @@ from mesos_actor.raft.progress import SILENT_S
 from mesos_actor.raft.replica import Replica
 
 SLOW_US = 100_000
-"""Quicker syncs are never called slow."""
+"""The least duration of a sync that can count as slow."""
 SAMPLES = 5
+"""The number of recent syncs by which a disk's speed is judged."""
 SAMPLE_S = 1.0
 """The least time between two samples, so that a stall of a second or two does not fill the window."""
 RETEST_S = 5.0
-"""While a master is called slow, an idle leader writes an empty entry this often. Only a write shows a recovery."""
+"""The interval at which an idle leader writes an empty entry while a master counts as slow. Only a write shows a
+recovery.
+"""
 REPORT_AGAIN_S = 60.0
-"""How often the figure of a slow master is renewed. Each report is a warning in the log."""
+"""The interval at which a slow master's sync time is reported again. Each report is a warning in the log."""
 HAND_OVER_AGAIN_S = 30.0
-"""The pause after an attempt to hand over, since proposals wait during each."""
+"""The pause after an attempt to transfer the leadership, since proposals wait during each attempt."""
 CIRCLE_S = 86_400.0
-"""The pause of a master that has handed over, was quick as a follower, and leads again. If leading is what slows a
-disk, the lead would otherwise circle among the masters for ever."""
+"""The pause before a master transfers its leadership again, if it has done so before, was quick as a follower, and
+leads again. If leading is what slows a disk, the lead would otherwise circle among the masters for ever.
+"""
 NO_OP = b"\x01"
 """An entry that changes nothing (pysyncobj: _COMMAND_TYPE.NO_OP)."""
 
 
 class SyncTimer:
-    """The durations of one replica's recent syncs."""
+    """A sliding window of the durations of one replica's recent disk syncs."""
 
     def __init__(self) -> None:
         self.window = TimingWindow(SAMPLES)
@@ -48,7 +54,9 @@ class SyncTimer:
 
 
 class SlowDisks:
-    """What the leader knows of the speed of the masters' disks. `me` is its own name for people."""
+    """The leader's record of how fast the masters' disks sync, from which it reports the slow ones. `me` is its own
+    name for people.
+    """
 
     def __init__(self, replica: Replica, own: SyncTimer, me: str) -> None:
         self._replica = replica

@@ -19,7 +19,7 @@ from mesos_actor.raft.segment import REPAIR
 from mesos_actor.runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, running_headers, seal, unseal
 
 MAX_SNAPSHOT_BYTES = 1 << 30
-"""The maximum encoded size. A cluster of 10,000 agents needs a few MiB."""
+"""The maximum encoded size of a snapshot. A cluster of 10,000 agents needs a few MiB."""
 GENERATIONS = 2
 """The number of snapshots kept on disk."""
 
@@ -30,7 +30,7 @@ _NAME = re.compile(r"snapshot-([0-9a-f]{16})")
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):
-    """The state after the entry `index`, which was written in `term`."""
+    """A Raft snapshot: the registry's state after the log entry `index`, which was written in `term`."""
 
     index: int
     term: int
@@ -64,7 +64,7 @@ def _decoded(blob: bytes) -> Snapshot:
 
 
 class SnapshotStore:
-    """The snapshots in a replica's directory."""
+    """Saves and loads the snapshot files in a replica's directory."""
 
     def __init__(self, files: Files) -> None:
         self._files = files

@@ -48,31 +48,39 @@ from mesos_actor.raft.registry_records import (
 FORMAT_VERSION = VERSION
 """The newest version of proposals and images that this release knows. A newer one stops the replica."""
 MAX_CLIENTS = 64
-"""Clients (terms of masters) whose outcomes are remembered; the one that proposed least recently is forgotten."""
+"""The most clients (terms of masters) whose outcomes are remembered; the one that proposed least recently is
+forgotten.
+"""
 MAX_OUTCOMES = 1_024
-"""Outcomes remembered per client; a repeat of an older proposal is refused as `expired`."""
+"""The most outcomes that are remembered per client; a repeat of an older proposal is refused as `expired`."""
 MAX_REQUESTS = 10_000
-"""Request outcomes remembered across leaders; the oldest is evicted. A duplicate is delayed by seconds at most."""
+"""The most outcomes of requests that are remembered across leaders; the oldest is evicted. A duplicate is delayed by
+seconds at most.
+"""
 MAX_DIGITS = 18
-"""Digits in a proposal's number; a longer number does not fit in a snapshot."""
+"""The most digits in a proposal's number; a longer number does not fit in a snapshot."""
 PROPOSAL = b"\x00"
 """The first byte of an entry with a proposal. pysyncobj's no-op uses a different one."""
 
 
 class Proposal(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
-    """A log entry's content. Repeats are detected only for an `operation_id` of the form `<client>-P<number>`."""
+    """The content of a Raft log entry: a command that a master has proposed to the registry. Repeats are detected only
+    for an `operation_id` of the form `<client>-P<number>`.
+    """
 
     operation_id: OperationId
     term: Term
     command: Command
     request_id: str = ""
-    """As in Propose."""
+    """The `request_id` of the message Propose."""
     version: int = 1
     """The newest version that every master can read. Its rules apply to this and all later commands."""
     principal: Principal = LOCAL
-    """As in Propose."""
+    """The `principal` of the message Propose."""
     audit: AppendAudit | None = None
-    """As in Propose. It is applied first, whatever becomes of the command, and is not among the outcome's records."""
+    """The `audit` of the message Propose. It is applied first, whatever becomes of the command, and is not among the
+    outcome's records.
+    """
 
 
 class CommandOutcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -85,14 +93,16 @@ class CommandOutcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class ProposerHistory(msgspec.Struct, frozen=True, array_like=True):
-    """The outcomes of one client, by number, oldest first."""
+    """The remembered outcomes of one client's proposals, by number and oldest first, with which repeats are
+    detected.
+    """
 
     name: str
     outcomes: tuple[tuple[int, CommandOutcome], ...]
 
 
 class Image(msgspec.Struct, frozen=True):
-    """The whole state, as a snapshot holds it."""
+    """The whole state of the registry's state machine, in the form in which a snapshot stores it."""
 
     records: ClusterRecords
     clients: tuple[ProposerHistory, ...] = ()
@@ -105,7 +115,7 @@ class Image(msgspec.Struct, frozen=True):
 
 
 class Result(msgspec.Struct, frozen=True, gc=False):
-    """The answer to the proposal of an entry."""
+    """The result of applying a log entry, with which the entry's proposal is answered."""
 
     operation_id: OperationId
     outcome: Applied | NotApplied
@@ -295,12 +305,14 @@ def decode_image(image: bytes) -> Image:
 
 
 class NamedDisks(NamedTuple):
-    """The master -> storage id assignments in a log entry. Only a replacement does not name all masters."""
+    """The storage ids that a membership entry of the log assigns to masters. Only a replacement does not name all
+    masters.
+    """
 
     disks: dict[str, str]
     kind: Literal["founding", "replacement", "change"]
     cluster_id: str = ""
-    """Of a founding."""
+    """The cluster's id, if the entry founds the cluster."""
 
 
 def disks_named_in(data: bytes) -> NamedDisks | None:

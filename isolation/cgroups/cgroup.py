@@ -28,18 +28,24 @@ WAIT_S = 10.0
 """Timeout of a kill. A process in uninterruptible sleep exits only when it wakes up."""
 
 BUSY_TRIES = 5_000
+"""The most attempts to remove a cgroup that the kernel reports as busy."""
 BUSY_PAUSE_S = 0.001
-"""A cgroup whose last process has just died is busy for a moment. (Mesos: 5000 times 1 ms too)"""
+"""The pause between two attempts to remove a busy cgroup. A cgroup whose last process has just died is busy for a
+moment. (Mesos: 5000 times 1 ms too)
+"""
 
 MAX_DEPTH = 32
-"""Levels of cgroups below a container that are removed with it."""
+"""The most levels of cgroups below a container that are removed with it."""
 
 T = TypeVar("T")
 GONE = (errno.ENOENT, errno.ENODEV)
+"""The error numbers that mean that a cgroup no longer exists."""
 
 
 class CgroupError(Exception):
-    """A cgroup could not be created, written or destroyed. The message gives the file and the reason."""
+    """The error raised when a cgroup cannot be created, written or destroyed. The message gives the file and the
+    reason.
+    """
 
 
 class Cgroup:

@@ -41,6 +41,7 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 
 MAX_NODES: Final = 1_024
+"""The most NUMA nodes that are read from sysfs."""
 _NODE: Final = re.compile(r"node([0-9]{1,5})")
 _PART: Final = re.compile(r"([0-9]{1,6})(?:-([0-9]{1,6}))?")
 
@@ -54,7 +55,9 @@ class Processor(msgspec.Struct, frozen=True, order=True):
 
 
 class NotEnoughProcessors(Exception):
-    """Fewer processors are available than requested. The message names no container: it may be another team's."""
+    """The error raised when fewer processors are available than a container requests. The message names no container:
+    it may be another team's.
+    """
 
 
 def discover(allowed: Iterable[int], root: str = "/sys") -> tuple[Processor, ...]:
@@ -122,7 +125,9 @@ def _of_node(members: Iterable[Processor], count: int) -> list[int]:
 
 
 class ProcessorInventory(Inventory[int]):
-    """Tracks exclusive assignments of `processors`, by their numbers. The unassigned ones are shared."""
+    """Tracks which of a host's processors are assigned exclusively to containers, by their numbers. The unassigned ones
+    are shared.
+    """
 
     def __init__(self, processors: Sequence[Processor]) -> None:
         #: All usable processors, by number.
@@ -162,7 +167,9 @@ CLEANUP_S = 10.0
 
 
 class ProcessorsIsolator(BaseIsolator):
-    """Assigns exclusive processors and persists the assignments in `directory`. `find` is for tests."""
+    """The isolator that pins containers to exclusive processors, and persists the assignments in `directory`. `find` is
+    for tests.
+    """
 
     name = "cpuset"
     keeps_limits = True
@@ -186,7 +193,7 @@ class ProcessorsIsolator(BaseIsolator):
         self._narrow = True
 
     def start(self, watch: IsolatorContext) -> None:
-        """Raises OSError when the directory cannot be used."""
+        """Open the records of the assignments. Raises OSError when the directory cannot be used."""
         self._records.start()
         if "cpuset" in self._tree.controllers:
             self._inventory = ProcessorInventory(self._find(CgroupNode(self._tree.directory).cpuset.cpus_effective))

@@ -1,4 +1,5 @@
-"""What the kernel tells about containers' limits: notifications of OOM kills and refused forks, and its log.
+"""Reads the kernel's reports about containers' limits: notifications of OOM kills and refused forks, and the kernel
+log.
 
 One inotify descriptor serves all containers; read it when the loop reports it readable. The kernel marks memory.events
 and pids.events as modified, and events are derived from changes in their counters. It merges notifications within
@@ -32,11 +33,11 @@ from mesos_actor.isolation.cgroups.files import counter, read_file
 from mesos_actor.isolation.launcher.cgroup_members import key_of, keys_in
 
 RECORD_BYTES = 8_192
-"""The most that one read of /dev/kmsg gives."""
+"""The most bytes that one read of /dev/kmsg returns."""
 MAX_RECORDS = 20_000
-"""Maximum records read per call, oldest first."""
+"""The most records of the kernel log that one call reads, oldest first."""
 MAX_VICTIMS = 200
-"""Maximum victims remembered; the oldest is dropped."""
+"""The most victims of the OOM killer that are remembered; the oldest is dropped."""
 
 _SUMMARY = re.compile(r"oom-kill:.*\btask_memcg=(?P<place>[^,]*),task=(?P<name>.*),pid=(?P<pid>\d+),uid=\d+")
 _KILLED = re.compile(r"Killed process (?P<pid>\d+) \((?P<name>.*)\) total-vm:\d+kB(?P<rest>.*)")
@@ -45,7 +46,7 @@ _RSS = re.compile(r"(?:anon|file|shmem)-rss:(\d+)kB")
 
 
 class Victim(msgspec.Struct, frozen=True):
-    """A killed process. `rss_bytes` is its resident memory."""
+    """A process that the OOM killer has killed. `rss_bytes` is its resident memory."""
 
     pid: int
     name: str
@@ -56,7 +57,7 @@ class Victim(msgspec.Struct, frozen=True):
 
 
 class KernelLog:
-    """An incremental reader of the kernel log. Never raises."""
+    """An incremental reader of the kernel log, which finds the OOM killer's victims. Never raises."""
 
     def __init__(self, path: str = "/dev/kmsg") -> None:
         self._path = path
@@ -108,8 +109,9 @@ class KernelLog:
 
 
 READ_BYTES = 65_536
+"""The size of one read of the inotify descriptor."""
 MAX_READS = 64
-"""Maximum reads in one turn. The descriptor stays readable if more events are queued."""
+"""The most reads of the inotify descriptor in one turn. The descriptor stays readable if more events are queued."""
 
 _IN_MODIFY = 0x2
 _IN_Q_OVERFLOW = 0x4000
@@ -118,14 +120,16 @@ _HEADER = struct.Struct("iIII")
 
 
 class OomKilled(msgspec.Struct, frozen=True):
-    """The OOM killer killed processes of the cgroup, because it reached memory.max or the host ran out of memory."""
+    """An event that reports that the OOM killer has killed processes of a cgroup, because the cgroup reached memory.max
+    or the host ran out of memory.
+    """
 
     container_id: str
     processes: int
 
 
 class ForkRefused(msgspec.Struct, frozen=True):
-    """Forks failed because the cgroup reached pids.max."""
+    """An event that reports that forks have failed because a cgroup reached pids.max."""
 
     container_id: str
     times: int
@@ -154,7 +158,9 @@ class _Watch(msgspec.Struct):
 
 
 class CgroupEvents:
-    """Watches cgroups. `fileno` becomes readable when `read` has events. Not thread-safe."""
+    """Watches cgroups through inotify for OOM kills and refused forks. `fileno` becomes readable when `read` has
+    events. Not thread-safe.
+    """
 
     def __init__(self) -> None:
         """Raises CgroupError when this user has too many inotify instances."""

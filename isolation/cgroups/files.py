@@ -1,4 +1,5 @@
-"""The files of a cgroup v2: its usage counters, and the others as typed interfaces with cgroupspy's classes.
+"""Reads and writes the files of a cgroup v2: the usage counters directly, and the others through cgroupspy's typed
+interfaces.
 
 cgroupspy (PyPI) declares files as descriptors on controllers, and controllers on nodes. It supports only v1, and
 expects a separate mount per controller, so our node subclass holds all controllers of the single v2 tree. Node (paths),
@@ -49,7 +50,7 @@ class CgroupTotals(msgspec.Struct, frozen=True, kw_only=True):
     cpu_us: int
     throttled_us: int
     memory_peak_bytes: int
-    """With the cache of files. 0 before Linux 5.19."""
+    """The peak of memory, including the page cache. 0 before Linux 5.19."""
     memory_max_events: int
     oom_events: int = 0
     """How often its own limit was reached with nothing left to reclaim."""
@@ -66,7 +67,7 @@ class CgroupUsage(CgroupTotals, frozen=True, kw_only=True):
 
     memory: CgroupMemory | None
     pids: int | None
-    """These two are None if their controller is disabled."""
+    """The number of processes. Like `memory`, it is None if its controller is disabled."""
     cpu_stall_us: int
     """How long some of its processes have waited; 0 where the kernel does not measure pressure."""
     memory_stall_us: int
@@ -158,18 +159,18 @@ def counter(text: bytes, name: bytes) -> int:
 
 
 MAX_LINES = 10_000
-"""Maximum lines parsed per file."""
+"""The most lines that are parsed of one cgroup file."""
 
 
 class Maximum(BaseFileInterface):
-    """A whole number, or None for `max`."""
+    """A cgroup file that holds a limit: a whole number, or `max`, which reads as None."""
 
     def sanitize_get(self, value: str) -> int | None:
         return None if value == "max" else int(value)
 
 
 class Counters(DictFile):
-    """Lines of `name number`. Unlike cgroupspy's class, this accepts an empty file."""
+    """A cgroup file of counters, with lines of `name number`. Unlike cgroupspy's class, this accepts an empty file."""
 
     readonly = True
 
@@ -179,8 +180,9 @@ class Counters(DictFile):
 
 
 class Files(Controller):
-    """A controller that never creates files. cgroupspy's tries to create a missing file, which the kernel rejects with
-    a misleading EACCES."""
+    """The base class of our cgroup controllers, which never creates files. cgroupspy's tries to create a missing file,
+    which the kernel rejects with a misleading EACCES.
+    """
 
     def get_property(self, filename: bytes) -> str:
         with open(self.filepath(filename), "rb", buffering=0) as file:
@@ -201,14 +203,20 @@ class CoreFiles(Files):
 
 
 class CpuFiles(Files):
+    """The files of a cgroup's cpu controller."""
+
     weight = cast("int", IntegerFile("cpu.weight"))
 
 
 class CpusetFiles(Files):
+    """The files of a cgroup's cpuset controller."""
+
     cpus_effective = cast("set[int]", CommaDashSetFile("cpuset.cpus.effective", readonly=True))
 
 
 class PidsFiles(Files):
+    """The files of a cgroup's pids controller."""
+
     max = cast("int | None", Maximum("pids.max"))
 
 

@@ -26,6 +26,7 @@ NEEDED = ("cpu", "memory", "pids")
 """The controllers required for isolation. Others are needed only by tasks that request them."""
 
 MAX_MOUNTS = 100_000
+"""The most lines of mountinfo that are searched for cgroup mounts."""
 
 _UNIFIED = (
     "boot with systemd.unified_cgroup_hierarchy=1 on the kernel's command line (the default since Debian 11, "
@@ -40,7 +41,7 @@ _READ_ONLY = "mount it writable; in a container: with a cgroup namespace of its 
 
 
 class Missing(msgspec.Struct, frozen=True):
-    """An unmet requirement and its fix, worded as two halves of a sentence."""
+    """A requirement for cgroups that the host does not meet, and its fix, worded as two halves of a sentence."""
 
     what: str
     fix: str
@@ -50,8 +51,10 @@ class Missing(msgspec.Struct, frozen=True):
 
 
 class CgroupSupport(msgspec.Struct, frozen=True):
-    """The result of `find`. `own` is the directory of the agent's subtree, empty if none was found. `missing` is empty
-    if the subtree is usable. `controllers` can be enabled for its children."""
+    """A report on whether the agent can use cgroups on this host, as `find` returns it. `own` is the directory of the
+    agent's subtree, empty if none was found. `missing` is empty if the subtree is usable. `controllers` can be enabled
+    for its children.
+    """
 
     own: str = ""
     controllers: tuple[str, ...] = ()

@@ -50,7 +50,9 @@ from mesos_actor.protocol.validation.team_limits import default_pids
 
 
 class TeamWeightsIsolator(BaseIsolator):
-    """Runs after the isolator that creates the cgroups. Logs `team_weight_not_set` if a write fails."""
+    """The isolator that gives each team's cgroup the CPU weight of its containers' requests together. Runs after the
+    isolator that creates the cgroups. Logs `team_weight_not_set` if a write fails.
+    """
 
     name = "team-weights"
 
@@ -135,8 +137,8 @@ CLEANUP_S = 10.0
 
 
 class CgroupIsolator(BaseIsolator):
-    """Manages container cgroups. `pids_limit` is the default process limit. `sandboxes` identifies the disk for I/O
-    limits when the container's own sandbox is no longer known.
+    """The isolator that gives each container a cgroup with its limits. `pids_limit` is the default process limit.
+    `sandboxes` identifies the disk for I/O limits when the container's own sandbox is no longer known.
 
     The tree must belong to this agent alone: anything in it that belongs to no container is killed.
     """
@@ -381,7 +383,7 @@ def _page_sizes_bytes() -> tuple[int, ...]:
 
 
 _writes = functools.lru_cache(maxsize=1_000)(writes_of)
-"""Cached, because similar tasks have identical limits."""
+"""A cache of the writes for given limits, because similar tasks have identical limits."""
 
 
 def _statistics(found: CgroupTotals) -> Statistics:

@@ -37,19 +37,26 @@ from mesos_actor.protocol.validation.limits import (
 )
 
 QUOTA_MIN_US: Final = 1_000
-"""The kernel takes no quota below a millisecond; a smaller limit is raised to it (Mesos: MIN_CPU_CFS_QUOTA)."""
+"""The smallest CPU quota that the kernel accepts; a smaller limit is raised to it (Mesos: MIN_CPU_CFS_QUOTA)."""
 
 MILLICPUS_PER_WEIGHT: Final = 10
+"""The thousandths of a requested cpu that give one unit of cpu.weight."""
 WEIGHT_MIN: Final = 1
+"""The lowest value of cpu.weight and io.weight."""
 WEIGHT_MAX: Final = 10_000
-"""Bounds of cpu.weight and io.weight: requests from 100 cpus up weigh the same."""
+"""The highest value of cpu.weight and io.weight. Requests from 100 cpus up weigh the same."""
 
 MEM_MIN_BYTES: Final = 32 << 20
-"""A smaller request or limit is raised to it, so that a program can load its libraries (Mesos: MIN_MEMORY)."""
+"""The smallest memory request or limit. A smaller one is raised to it, so that a program can load its libraries (Mesos:
+MIN_MEMORY).
+"""
 
 MAX_DEVICE_MAJOR: Final = (1 << 12) - 1
+"""The highest major number of a device."""
 MAX_DEVICE_MINOR: Final = (1 << 20) - 1
+"""The highest minor number of a device."""
 MAX_CPU: Final = 8_191
+"""The highest processor number that is read from a list of processors."""
 
 NOT_EVERYWHERE: Final = frozenset({"memory.swap.max"})
 """Files that may be absent because there is nothing to limit (a kernel without swap). Any other missing file is an
@@ -92,19 +99,19 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
 
     cpus_request_milli: int = 0
     cpus_limit_milli: int | None = None
-    """None: the container may use all idle CPU time."""
+    """The CPU limit, in thousandths of a cpu. None: the container may use all idle CPU time."""
     cpus_burst_us: int = 0
-    """At most a period's quota; needs a limit."""
+    """The unused CPU quota that may accumulate: at most a period's quota. It needs a CPU limit."""
     mem_request_bytes: int = 0
     mem_limit_bytes: int | None = None
-    """None: equal to the request, or unlimited if the request is 0. UNLIMITED: no limit."""
+    """The memory limit. None: equal to the request, or unlimited if the request is 0. UNLIMITED: no limit."""
     mem_high_bytes: int | None = None
     swap_limit_bytes: int = 0
-    """UNLIMITED: no limit. Ignored on a kernel without swap."""
+    """The swap limit. UNLIMITED: no limit. Ignored on a kernel without swap."""
     oom_kills_all: bool = True
     pids_limit: int | None = None
     io_weight: int | None = None
-    """1 to 10000, default 100. The effect depends on the host's I/O scheduler."""
+    """The I/O weight, from 1 to 10000; the default is 100. The effect depends on the host's I/O scheduler."""
     device: DeviceLimit | None = None
     huge_pages: tuple[HugePages, ...] = ()
 

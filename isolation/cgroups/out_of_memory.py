@@ -1,4 +1,4 @@
-"""What the kernel kills when a container runs out of memory, and what that means for the task.
+"""The policy for a container that runs out of memory: which processes the kernel kills, and whether the task fails.
 
 1. An unattended task is killed as a whole: a pool of processes could wait for a dead member for ever.
 2. Otherwise one process is killed: by `Command.oom_kill`, with a terminal, or once a person's session has entered.
@@ -23,6 +23,7 @@ from mesos_actor.protocol.messages.values.commands import OOM_KILLS_TASK, OOM_NO
 from mesos_actor.protocol.resources.bundle import MIB
 
 OOM_GROUP = "memory.oom.group"
+"""The cgroup file that decides whether the OOM killer kills a whole container or one process."""
 _ENTERED = "user.mesos-actor.entered"
 """An extended attribute of a cgroup that has had a person's session."""
 
@@ -49,7 +50,7 @@ def explain_kills(directory: str, found: CgroupTotals, victims: Sequence[Victim]
 
 
 class SessionWatch:
-    """Notices the kills in a container during one session. Its methods block."""
+    """Detects the OOM kills in a container during one exec session. Its methods block."""
 
     def __init__(self) -> None:
         self._directory = ""

@@ -12,9 +12,9 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import Usage
 
 NEGLIGIBLE_BYTES = 2 << 20
-"""So little is not worth further reads to find out whether it was cache."""
+"""The amount of memory that is too small to be worth further reads to find out whether it was cache."""
 MAX_PROCESSES = 256
-"""So many processes of a container are asked for their own peaks."""
+"""The most processes of a container whose own memory peaks are read."""
 
 
 def take_sample(cgroup: Cgroup, now_us: int) -> Sample:

@@ -1,4 +1,4 @@
-"""Orders the processes of sessions for the kernel's OOM killer.
+"""Sets the OOM scores of exec sessions' processes, so that the kernel kills them before the task's own.
 
 The kernel kills the process with the highest sum of its memory, in thousandths of the limit, and its oom_score_adj.
 A session's process starts with nearly 1,000, and so goes before the task's own. When the next session enters, what the
@@ -16,10 +16,14 @@ from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.memory_use import read_process_memory
 
 SESSION_SCORES = range(997, 0, -10)
-"""By the per cent of the limit that is taken off. In the kernel's log, only the score marks a session's process. So
-these avoid the round numbers that systemd, Ray and Chromium give to processes."""
+"""The oom_score_adj values of sessions' processes, indexed by the per cent of the memory limit that is discounted. In
+the kernel's log, only the score marks a session's process. So these avoid the round numbers that systemd, Ray and
+Chromium give to processes.
+"""
 DISCOUNT_PERCENT = 95
-"""Less than all, so that the largest process is killed if none has grown."""
+"""The part of a process's present memory that is taken off its score. It is less than all, so that the largest process
+is killed if none has grown.
+"""
 
 
 def session_score(resident_bytes: int, limit_bytes: int) -> int:

@@ -28,10 +28,12 @@ from mesos_actor.isolation.pipeline.paths import directory_name
 from mesos_actor.protocol.errors import InvalidInput
 
 TREE = "mesos-actor"
+"""The default name of the cgroup that holds an agent's containers."""
 TEAM_PREFIX = "_team."
-"""Begins the name of a team's cgroup, and never that of a container's (`_directory_of`)."""
+"""The prefix of a team's cgroup name, which a container's never has (`_directory_of`)."""
 
 OPTIONAL = ("cpuset", "io", "hugetlb")
+"""The controllers that are enabled if the host has them."""
 MAX_ROUNDS = 100
 """Maximum passes to move the agent's processes to their own cgroup; they may fork during a pass."""
 
@@ -41,7 +43,7 @@ _CONTROLLERS = frozenset(
 
 
 class Unusable(CgroupError):
-    """The host is not set up for cgroups. `missing` lists each unmet requirement with its fix."""
+    """The error raised when the host is not set up for cgroups. `missing` lists each unmet requirement with its fix."""
 
     def __init__(self, missing: Collection[Missing]) -> None:
         super().__init__("; ".join(str(entry) for entry in missing))
@@ -49,7 +51,9 @@ class Unusable(CgroupError):
 
 
 class CgroupTree:
-    """The agent's tree. Made by `make_tree`, which has also enabled `controllers` in it. Thread-safe."""
+    """The agent's tree of cgroups, which creates and destroys the cgroups of containers and teams. Made by `make_tree`,
+    which has also enabled `controllers` in it. Thread-safe.
+    """
 
     def __init__(self, directory: str, controllers: tuple[str, ...]) -> None:
         self.directory = directory

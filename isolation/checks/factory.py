@@ -1,4 +1,4 @@
-"""Chooses the prober for a check on a real host."""
+"""Builds the port that runs tasks' checks on a real host, and chooses the prober for each check."""
 
 from __future__ import annotations
 

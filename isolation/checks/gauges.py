@@ -36,14 +36,17 @@ from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.gauges import MAX_SELECTOR_CHARS, MAX_VALUE, METRIC_LABEL
 
 MAX_ANSWER_BYTES = 1 << 20
+"""The largest answer from which a gauge's number is read."""
 MAX_VALUES = 20_000
-"""Values of a JSON document, or series of one metric, that are looked at."""
+"""The most values of a JSON document, or series of one metric, that are examined."""
 MAX_LINES = 20_000
-"""Header lines and chunks that are parsed for one HTTP response."""
+"""The most header lines and chunks that are parsed for one HTTP response."""
 MAX_HEAD_BYTES = 64 << 10
+"""The limit on the status lines and headers of an HTTP response."""
 READ_BYTES = 16 << 10
+"""The size of one read from a task's socket."""
 _HEAD = re.compile(rb"(?:HTTP/1\.\d 1.*\n(?:[^\r\n].*\n)*+\r?\n)*+((?:[^\r\n].*\n)++\r?\n)")
-"""Skips interim responses, and captures the status line and headers of the final one."""
+"""A pattern that skips interim responses, and captures the status line and headers of the final one."""
 _CUT_SHORT = "the connection was closed before the answer's end"
 _TOO_LONG = f"the answer has more than {MAX_ANSWER_BYTES >> 20} MiB"
 _TOO_MANY = f"the answer has more than {MAX_VALUES:,} values"
@@ -120,7 +123,7 @@ def _in_metrics(text: str, selector: str) -> Iterator[float]:
 
 
 class CommandGauge(CommandProber):
-    """Reads the standard output of a command that exits with status 0."""
+    """A prober that reads a number from the standard output of a command that exits with status 0."""
 
     def __init__(self, request: StartCheck, targets: Targets, running: list[str], gauge: Gauge) -> None:
         super().__init__(request, targets, running)
@@ -190,7 +193,9 @@ class _Received(io.BytesIO):
 
 
 class HttpGauge(NetworkProber):
-    """Reads the body of a response with the status 200. Any number of services may ask one task, so they take turns."""
+    """A prober that reads a number from the body of a task's HTTP response with the status 200. Any number of services
+    may ask one task, so they take turns.
+    """
 
     def __init__(self, request: StartCheck, targets: Targets, running: list[str], gauge: Gauge) -> None:
         super().__init__(request, targets)
@@ -212,7 +217,7 @@ class HttpGauge(NetworkProber):
 
 
 def _receive_body(connection: socket.socket) -> Generator[bool, None, bytes]:
-    """Raises InvalidInput, and the errors of http.client."""
+    """Receive the body of a response. Raises InvalidInput, and the errors of http.client."""
     received = _Received()
     data = b""
     while not (head := _HEAD.match(data, 0, MAX_HEAD_BYTES)):

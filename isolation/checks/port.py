@@ -19,31 +19,39 @@ from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartCheck, StopChecks), Sender.PORT)
+"""The messages that this port accepts, and who may send each."""
 MIN_POLL_MS = 10
+"""The shortest wait between two polls of a running probe."""
 BATCH_MS = 100
-"""Probes start at multiples of this time, which is also the longest wait between two polls."""
+"""The interval at whose multiples probes start, which is also the longest wait between two polls."""
 LONG_BATCH_MS = 250
-"""Takes the place of BATCH_MS for pauses of at least four times this length."""
+"""The interval that replaces BATCH_MS for pauses of at least four times this length."""
 MAX_WAIT_MS = 60_000
-"""Longer pauses are divided, because a stopped check stays in its batch until the batch is due."""
+"""The longest single wait of a check. Longer pauses are divided, because a stopped check stays in its batch until the
+batch is due.
+"""
 LISTENER_PAUSES_MS = (500, 500, 1_000, 1_000, 2_000, 5_000, 10_000, 10_000, 30_000, 60_000, 180_000, 600_000)
-"""A look at the kernel's table of sockets takes milliseconds, and some ports are never bound."""
+"""The pauses between the attempts to find a task's listening port. Reading the kernel's table of sockets takes
+milliseconds, and some ports are never bound.
+"""
 
 Outcome = tuple[int | None, str]
-"""`code` and `text` of a ProbeResult."""
+"""The outcome of a probe: the `code` and `text` of a ProbeResult."""
 Probe = Generator[bool, None, Outcome]
-"""Yields True while it waits for the task, and False while it waits for the agent's own preparations."""
+"""A running probe: a generator that yields True while it waits for the task, and False while it waits for the agent's
+own preparations.
+"""
 
 
 class OnlyLoopback(NamedTuple):
-    """The `Outcome` of a probe that has reached the task only on loopback."""
+    """The outcome of a probe that has reached its task only on the loopback address."""
 
     code: int | None
     text: str
 
 
 class Prober(Protocol):
-    """Makes the probes of one check."""
+    """The interface of an object that runs the probes of one check of a task."""
 
     def probe(self) -> Probe:
         """Run one probe. Raises Unavailable if the agent lacks the means, which does not count against the task."""
@@ -54,7 +62,9 @@ class Prober(Protocol):
 
 
 class ChecksPort(BasePort):
-    """`make_prober` is called once for each check."""
+    """The port (I/O adapter) that runs the probes of tasks' checks at their intervals. `make_prober` is called once for
+    each check.
+    """
 
     def __init__(self, make_prober: Callable[[StartCheck], Prober]) -> None:
         self._make_prober = make_prober

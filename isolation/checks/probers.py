@@ -1,4 +1,4 @@
-"""The probes: TCP, HTTP and HTTPS on non-blocking sockets in the agent's own process, and commands.
+"""The probes of tasks' checks: commands, and TCP, HTTP and HTTPS on non-blocking sockets in the agent's own process.
 
 A probe's socket is made in its task's network. A readiness check of a listed port goes to the address at which clients
 arrive. Any other check only asks whether the program lives, so loopback will do too.
@@ -32,10 +32,11 @@ from mesos_actor.protocol.messages.values import HTTP, HTTPS, TCP
 from mesos_actor.protocol.validation.network import is_loopback
 
 MAX_RUNNING = 128
+"""The most command probes that run at once on an agent, and likewise the most HTTP gauges. Further probes wait."""
 MAX_RUNNING_PER_TENANT = 16
-"""Limits on the command probes that run at once on an agent, and likewise on HTTP gauges. Further probes wait."""
+"""The most command probes of one tenant that run at once, and likewise the most HTTP gauges."""
 MAX_OUTPUT_BYTES = 200
-"""The end of the command's output that is part of the result."""
+"""The most bytes from the end of a command's output that a probe's result includes."""
 _NO_ID = OperationId("")
 
 
@@ -52,7 +53,9 @@ def take_turn(probe: Probe, tenant: str, running: list[str]) -> Probe:
 
 
 class CommandProber:
-    """`running` has the tenant of each running command probe, and is shared by all probers of the agent."""
+    """A prober that checks a task by running a command in its container. `running` has the tenant of each running
+    command probe, and is shared by all probers of the agent.
+    """
 
     def __init__(self, request: StartCheck, targets: Targets, running: list[str]) -> None:
         own = request.launch.command
@@ -116,8 +119,9 @@ def _loopback_text(port: int, address: str) -> str:
 
 
 class ListenerProber:
-    """Looks where a port is bound, without connecting: a program that has no check expects no probes. The code is None
-    while nothing listens, and 1 if clients cannot reach what does."""
+    """A prober that finds the addresses at which a task's port is bound, without connecting: a program that has no
+    check expects no probes. The code is None while nothing listens, and 1 if clients cannot reach what does.
+    """
 
     def __init__(self, request: StartCheck, targets: Targets) -> None:
         self._port = request.check.port
@@ -140,12 +144,16 @@ class ListenerProber:
 
 
 MAX_RESPONSE_BYTES = 64 << 10
+"""The most bytes of an HTTP response that a probe reads."""
 MAX_READS = 16
-"""Reads of one response that return data. With TLS, each returns one record."""
+"""The most reads of one response that return data. With TLS, each returns one record."""
 MAX_STATUS_BYTES = 2 << 10
-"""The final status must be within so many bytes. With MAX_READS, this bounds what a task can make a probe cost."""
+"""The number of leading bytes of a response within which the final status must be. With MAX_READS, this bounds what a
+task can make a probe cost.
+"""
 _STATUS = re.compile(rb"(?>HTTP/1\.[01] 1\d\d.*?\r\n\r\n)*HTTP/1\.[01] ([2-9]\d\d)\s", re.DOTALL).match
 WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+"""The exceptions with which a non-blocking socket says that it is not ready."""
 
 
 @functools.cache
@@ -158,7 +166,9 @@ def _tls_context() -> ssl.SSLContext:
 
 
 class NetworkProber:
-    """Opens a new connection for each probe, so that a task which no longer accepts connections fails."""
+    """A prober that checks a task by TCP, HTTP or HTTPS. It opens a new connection for each probe, so that a task which
+    no longer accepts connections fails.
+    """
 
     def __init__(self, request: StartCheck, targets: Targets) -> None:
         self._check = check = request.check

@@ -81,6 +81,7 @@ KNOWN = frozenset(
         *("mount_points", "hidden_temporary", "retained"),
     )
 )
+"""The fields of a confinement that this launcher can apply."""
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY
 
 

@@ -16,7 +16,9 @@ from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.spawn_errors import SpawnError, step
 
 OCI_VERSION = "1.0.2"
+"""The version of the OCI runtime specification that a hook's bundle and state declare."""
 MAX_QUOTED_BYTES = 500
+"""The most bytes from the end of a failed hook's output that the error quotes."""
 
 
 def make_bundle(bundle: str) -> str:

@@ -1,4 +1,4 @@
-"""Decides which ids on the host the users and groups of a team's image have, and opens directories to them.
+"""Maps the users and groups of a team's image to ids on the host, and gives them access to directories.
 
     in the image                                on the host
     the user and group that it starts as        the team's Unix user and its primary group
@@ -28,18 +28,23 @@ from mesos_actor.isolation.confinement.id_ranges import RANGE_SIZE
 from mesos_actor.isolation.images.manifest import ImageUser
 
 NOBODY = 65_534
+"""The id of the user and group `nobody`, which stands in for an id outside the subordinate range."""
 MAX_MAPPED_GROUPS = 200
-"""A map must fit into one page. Further groups apply too, but cannot be taken again after a change of user."""
+"""The most supplementary groups that are mapped into a user namespace. A map must fit into one page. Further groups
+apply too, but cannot be taken again after a change of user.
+"""
 MAX_ACCOUNTS = 200
-"""The users of an image that are considered. An access control list must fit into one block."""
+"""The most users of an image that are considered. An access control list must fit into one block."""
 MAX_SAMPLED_FILES = 1_000
+"""The most files of a volume whose owners are sampled."""
 MAX_SAMPLED_DEPTH = 4
+"""The deepest directory level at which the owners of a volume's files are sampled."""
 LATER_ACCOUNTS = (*range(100, 120), *range(900, 1_100), 65_532, NOBODY)
 """The ids that entry points commonly give to a user that they create."""
 
 
 class User(msgspec.Struct, frozen=True):
-    """The user that a command runs as. The ids are the host's, unless the agent is not root."""
+    """The Unix user that a command runs as. The ids are the host's, unless the agent is not root."""
 
     user_id: int
     group_id: int
@@ -47,7 +52,7 @@ class User(msgspec.Struct, frozen=True):
 
 
 class Extent(NamedTuple):
-    """A line of uid_map or gid_map; see user_namespaces(7)."""
+    """A range of ids that a user namespace maps: one line of uid_map or gid_map. See user_namespaces(7)."""
 
     inside: int
     outside: int
@@ -55,7 +60,9 @@ class Extent(NamedTuple):
 
 
 class IdMapping(msgspec.Struct, frozen=True):
-    """The ids of one container. `owner` is the team's user, and `owner_inside` has its ids in the container."""
+    """The mapping of one container's user and group ids to the host's. `owner` is the team's user, and `owner_inside`
+    has its ids in the container.
+    """
 
     owner: User
     owner_inside: User

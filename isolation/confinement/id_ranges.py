@@ -18,9 +18,11 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.store import sync_directory
 
 FIRST_ID = 1 << 31
+"""The first id of the lowest subordinate range."""
 RANGE_SIZE = 1 << 16
+"""The number of ids in one user's subordinate range."""
 RANGE_COUNT = (1 << 15) - 1
-"""The last 65,536 ids stay free: they include -1, and NFS's anonymous user."""
+"""The number of subordinate ranges. The last 65,536 ids stay free: they include -1, and NFS's anonymous user."""
 
 
 def ids_of_host() -> Iterator[range]:
@@ -38,7 +40,7 @@ def ids_of_host() -> Iterator[range]:
 
 
 class IdRanges:
-    """The ranges on one agent. Thread-safe."""
+    """Allocates and stores the subordinate id ranges of Unix users on one agent. Thread-safe."""
 
     def __init__(self, directory: Path, reserved: Callable[[], Iterable[range]] = ids_of_host) -> None:
         self._directory = directory

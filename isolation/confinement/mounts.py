@@ -36,6 +36,7 @@ _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _ANYTHING = os.O_PATH | os.O_CLOEXEC
 
 KERNEL_DIRECTORIES = ("/proc", "/sys", "/dev")
+"""The directories on which a container gets the kernel's file systems."""
 SHM_BYTES = 64 << 20
 """The size of /dev/shm without `shm_bytes`, as Docker's default."""
 NODES = (("null", 1, 3), ("zero", 1, 5), ("full", 1, 7), ("random", 1, 8), ("urandom", 1, 9), ("tty", 5, 0))
@@ -48,10 +49,13 @@ LINKS = (
     ("stderr", "/proc/self/fd/2"),
     ("ptmx", "pts/ptmx"),
 )
+"""The symbolic links in a container's /dev, with their targets."""
 
 
 class Inside:
-    """The container's root during setup. `may_create` is true for an image, where mount points may be created."""
+    """A container's root directory during its setup, within which paths are resolved and mounts are attached.
+    `may_create` is true for an image, where mount points may be created.
+    """
 
     def __init__(self, root: int, *, may_create: bool) -> None:
         self.root = root
@@ -85,7 +89,9 @@ class Inside:
 
 
 def _is_directory(descriptor: int) -> bool:
-    """Asks for no attributes, which a file system with root squash may refuse to root."""
+    """Whether the descriptor is a directory's. Asks for no attributes, which a file system with root squash may refuse
+    to root.
+    """
     try:
         os.close(os.open(".", _ANYTHING, dir_fd=descriptor))
     except NotADirectoryError:
@@ -201,7 +207,9 @@ def _root(root: int | None, mount_point: str, *, read_only: bool) -> Inside:
 
 
 def _refuse_links(root: int) -> None:
-    """A later mount could change where a link leads, and the masks would then miss the kernel's files."""
+    """Refuse an image in which a kernel directory is a symbolic link. A later mount could change where a link leads,
+    and the masks would then miss the kernel's files.
+    """
     for path in KERNEL_DIRECTORIES:
         with _step(f"look at the image's {path}"), suppress(FileNotFoundError):
             if stat.S_ISLNK(os.lstat(path[1:], dir_fd=root).st_mode):

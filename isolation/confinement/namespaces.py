@@ -44,6 +44,7 @@ KINDS = {
     "net": linux_calls.CLONE_NEWNET,
     "cgroup": linux_calls.CLONE_NEWCGROUP,
 }
+"""The CLONE_NEW flag of each kind of namespace."""
 _CAP_KILL = 1 << 5
 _SIOCGIFFLAGS = 0x8913
 _SIOCSIFFLAGS = 0x8914
@@ -118,7 +119,9 @@ def allow_low_ports() -> None:
 
 
 class PidNamespace:
-    """Forks init, and then the command, in the pid namespace that `enter` created."""
+    """Forks the processes of a container's new pid namespace, which `enter` has created: first init, and then the
+    command.
+    """
 
     def __init__(self, stop_signal: int) -> None:
         self._stop_signal = stop_signal

@@ -21,10 +21,13 @@ from mesos_actor.protocol.validation import capabilities
 from mesos_actor.protocol.validation.container import hostname_error
 
 MAX_VOLUMES: Final = 256
+"""The most volumes of one container."""
 MAX_GROUPS: Final = 1_000
+"""The most supplementary groups of a container's user."""
 MAX_ID: Final = (1 << 32) - 2
-"""The largest valid id; the next value means "no id"."""
+"""The largest valid user or group id; the next value means "no id"."""
 MAX_PATH_BYTES: Final = 4_095
+"""The longest path in a confinement."""
 MAX_OPTION_BYTES: Final = 1_300
 """Maximum length of each of an overlay's three options, which share one page. Enough for 127 layers."""
 
@@ -33,13 +36,15 @@ MASKED: Final = (
     *("/proc/sched_debug", "/proc/scsi", "/proc/timer_list", "/proc/timer_stats"),
     *("/sys/devices/virtual/powercap", "/sys/firmware"),
 )
+"""The kernel's paths that are hidden in a container, as by Docker's defaults (moby, oci/defaults.go)."""
 READ_ONLY_PATHS: Final = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger")
-"""Both as Docker's defaults (moby, oci/defaults.go)."""
+"""The kernel's paths that are read-only in a container, as by Docker's defaults (moby, oci/defaults.go)."""
 
 
 class Volume(msgspec.Struct, frozen=True, kw_only=True):
-    """Mounts the host path `source` at `target` in the container. If `within` is set, `source` is relative to that
-    directory and must resolve inside it at mount time, including through symlinks."""
+    """A bind mount of the host path `source` at `target` in a container. If `within` is set, `source` is relative to
+    that directory and must resolve inside it at mount time, including through symlinks.
+    """
 
     source: str
     target: str
@@ -48,11 +53,12 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     opened_as: User | None = None
     """The user whose ids open the path below `within`; None: the agent's."""
     follows_host: bool = False
-    """It shows what the host mounts below `source` later, with the host's flags (later_mounts.py)."""
+    """Whether the volume shows what the host mounts below `source` later, with the host's flags (later_mounts.py)."""
 
 
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
-    """An overlay root, mounted in the container's own mount namespace so that no mount remains on the host.
+    """An overlayfs root file system, mounted in the container's own mount namespace so that no mount remains on the
+    host.
 
     All paths are absolute, or relative to `store`. `lower`: the topmost layer first.
     """
@@ -66,8 +72,9 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Confinement(msgspec.Struct, frozen=True, kw_only=True):
-    """A container's confinement. It always has its own mount, pid, ipc and uts namespaces, no_new_privs, and
-    Docker's system call filter."""
+    """A description of how a container is confined: its root, volumes, network, user and privileges. It always has its
+    own mount, pid, ipc and uts namespaces, no_new_privs, and Docker's system call filter.
+    """
 
     network: Literal["host", "loopback", "join"] = "host"
     """loopback: 127.0.0.1 of its own; join: the namespace at `network_path`."""
@@ -107,7 +114,7 @@ class Confinement(msgspec.Struct, frozen=True, kw_only=True):
     effective: tuple[str, ...] = ()
     """The command's capabilities."""
     bounding: tuple[str, ...] = ()
-    """The capability bounding set, which must include them."""
+    """The capability bounding set, which must include the `effective` capabilities."""
     warning: str = ""
     """A line for the command's standard error."""
 

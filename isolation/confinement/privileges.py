@@ -1,4 +1,5 @@
-"""The last steps of the launcher's child: limits, user, capabilities, no_new_privs and the system call filter.
+"""Drops a container's privileges just before exec: sets its limits, user, capabilities, no_new_privs and system call
+filter.
 
 The kernel dictates the order: raise limits and change the user while still privileged, then drop capabilities, then
 install the filter. Standard library only. Raises SpawnError. Kernel documents: capabilities(7), prctl(2), seccomp(2).
@@ -17,11 +18,13 @@ from mesos_actor.isolation.privacy.hiding import enter_landlock_domain
 from mesos_actor.isolation.spawn_errors import step
 
 MAX_CAPABILITIES = 64
-"""The kernel's sets are of 64 bits; about 41 are in use."""
+"""The number of bits in the kernel's capability sets; about 41 are in use."""
 _JOIN_SESSION_KEYRING = 1
 _NO_KEYRING = (errno.ENOSYS, errno.EPERM, errno.EDQUOT)
-"""The kernel has no keyrings, or a filter forbids them to the task too. Or the 200 keys of an agent that is not root
-are used up; all its tasks have one user, and share that user's keyring anyway."""
+"""The errors that are accepted when a new session keyring cannot be joined. The kernel has no keyrings, or a filter
+forbids them to the task too. Or the 200 keys of an agent that is not root are used up; all its tasks have one user, and
+share that user's keyring anyway.
+"""
 
 
 def reduce(fields: dict[str, Any], user_namespace: int | None = None) -> None:

@@ -1,4 +1,4 @@
-"""System call filters, as the bytes of classic BPF programs. Pure.
+"""Builds seccomp system call filters, as the bytes of classic BPF programs. Pure.
 
 The default filter denies calls used in past container escapes and those that Docker's profile denies to ordinary
 containers: loading kernel code, mounting, entering namespaces, setting the clock, and accessing memory or files other
@@ -20,12 +20,16 @@ from typing import Final, NamedTuple
 from mesos_actor.protocol.errors import InvalidInput
 
 AUDIT_ARCH: Final = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
+"""The kernel's AUDIT_ARCH number of each supported architecture."""
 ALLOW: Final = 0x7FFF0000
+"""The filter's result that allows a call (SECCOMP_RET_ALLOW)."""
 EPERM: Final = 0x00050000 | 1
+"""The filter's result that fails a call with EPERM."""
 ENOSYS: Final = 0x00050000 | 38
+"""The filter's result that fails a call with ENOSYS."""
 
 LAST_KNOWN: Final = 472
-"""fchroot, of Linux 7.3."""
+"""The highest system call number that the filter knows: fchroot, of Linux 7.3."""
 _X32_BIT: Final = 0x40000000
 _NEW_NAMESPACES: Final = 0x7E020000
 """All CLONE_NEW flags but that of time namespaces, which clone cannot take."""
@@ -107,6 +111,7 @@ DENIED: Final = (
     Call("ustat", 136, -1),
     Call("vhangup", 153, 58, ("SYS_TTY_CONFIG",)),
 )
+"""The system calls that the default filter denies, unless a capability allows them."""
 JUDGED: Final = (
     Call("clone", 56, 220, _ADMIN),
     Call("clone3", 435, 435, _ADMIN),
@@ -114,8 +119,9 @@ JUDGED: Final = (
     Call("personality", 135, 92),
     Call("socket", 41, 198),
 )
-"""Calls filtered by their arguments. clone3 passes them behind a pointer, so it gets ENOSYS and callers fall back to
-clone."""
+"""The system calls that are filtered by their arguments. clone3 passes them behind a pointer, so it gets ENOSYS and
+callers fall back to clone.
+"""
 
 _LOAD = 0x20
 _RETURN = 0x06

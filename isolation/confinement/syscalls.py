@@ -16,11 +16,13 @@ import os
 from typing import Any
 
 PROCESSOR = os.uname().machine + ("" if ctypes.sizeof(ctypes.c_void_p) == 8 else " with a 32-bit Python")
+"""This host's processor architecture, which decides the numbers of its system calls."""
 _X86 = PROCESSOR == "x86_64"
 _KNOWN_PROCESSORS = ("x86_64", "aarch64", "riscv64", "loongarch64")
-"""All but the first have the generic table."""
+"""The architectures whose system call numbers this module has. All but the first use the generic table."""
 _FIRST_COMMON_CALL = 424
 
+# The constants below copy those of the kernel's C headers, under the same or shortened names.
 SYNC_FILE_RANGE_WAIT_BEFORE = 1
 SYNC_FILE_RANGE_WRITE = 2
 SYS_PIVOT_ROOT = 155 if _X86 else 41
@@ -99,7 +101,9 @@ _MOVE_MOUNT_T_EMPTY_PATH = 0x40
 _CAPABILITY_VERSION_3 = 0x20080522
 _SECCOMP_SET_MODE_FILTER = 1
 _MAX_TRIES = 128
-"""Attempts to resolve a path with `..`. The kernel aborts the lookup on any concurrent rename or mount on the host."""
+"""The most attempts to resolve a path with `..`. The kernel aborts the lookup on any concurrent rename or mount on the
+host.
+"""
 
 _libc: Any = ctypes.CDLL(None, use_errno=True)
 _NO_ARGUMENTS = (0, 0, 0, 0, 0, 0)

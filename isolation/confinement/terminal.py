@@ -17,6 +17,7 @@ from mesos_actor.isolation.confinement.namespaces import close_all_but
 from mesos_actor.isolation.confinement.wait_loops import FAILED, INPUT, OUTPUT, TERMINAL, run_relay
 
 FIRST_WINDOW = (24, 80)
+"""The initial size of a terminal, in rows and columns."""
 
 
 def start_relay(forwards_sigterm: bool) -> None:

@@ -1,4 +1,5 @@
-"""What the processes beside a container do once its command has been forked.
+"""The main loops of a container's helper processes (waiter, init and terminal relay), which run once the command is
+forked.
 
 namespaces.py describes the waiter and init, and terminal.py the relay. They are forks of the launcher, and can import
 nothing any more. The functions here never return, and raise OSError if they cannot go on. Standard library only.
@@ -31,22 +32,31 @@ PASSED_ON = (
     signal.SIGCONT,
     signal.SIGWINCH,
 )
+"""The signals that the waiter forwards to the command."""
 INPUT, OUTPUT, TERMINAL = range(3)
 """The relay's descriptors of the input pipe, the output file and the command's side of the terminal."""
 READ_BYTES = 4_096
+"""The size of one read by a terminal's relay."""
 MAX_LAST_READS = 256
 """Limit on the reads after the command's exit, because its descendants may still be writing."""
 
 PIPE_READ_BYTES = 64 << 10
+"""The size of one read from an output pipe."""
 KNOWN_TO_INIT = -2
-"""In place of the command's pidfd: init runs one command after another, and takes their signals on its socket."""
+"""The value that replaces the command's pidfd if init runs one command after another, and takes their signals on its
+socket.
+"""
 
 DESCRIPTOR = struct.Struct("i")
+"""The encoding of a descriptor that is passed over a socket."""
 STATUS = struct.Struct("i")
+"""The encoding of the wait status that init sends to the waiter."""
 
 
 class OutputPipe(NamedTuple):
-    """A pipe that the waiter copies to its descriptor `stream`. It keeps `writer` open, so the pipe never ends."""
+    """A pipe for a command's output, which the container's waiter process copies to its descriptor `stream`. It keeps
+    `writer` open, so the pipe never ends.
+    """
 
     stream: int
     reader: int

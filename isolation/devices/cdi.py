@@ -11,15 +11,20 @@ from typing import Annotated, Any, Final
 import msgspec
 
 DIRECTORIES: Final = ("etc/cdi", "var/run/cdi")
-"""A device in the second replaces one of the same name in the first."""
+"""The directories that hold CDI files, relative to the root. A device in the second replaces one of the same name in
+the first.
+"""
 MAX_FILE_BYTES: Final = 4 << 20
+"""The largest CDI file that is read."""
 
 AbsolutePath = Annotated[str, msgspec.Meta(pattern="^/")]
 Variable = Annotated[str, msgspec.Meta(pattern="^[^=]+=")]
 
 
 class DeviceNode(msgspec.Struct, frozen=True, rename="camel"):
-    """Its numbers are read from the host's node: those in the file may be of an earlier boot."""
+    """A device node that a CDI file gives to a container. Its numbers are read from the host's node: those in the file
+    may be of an earlier boot.
+    """
 
     path: Annotated[str, msgspec.Meta(pattern="^/dev/.")]
     host_path: str = ""
@@ -31,6 +36,8 @@ class DeviceNode(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Mount(msgspec.Struct, frozen=True, rename="camel"):
+    """A mount that a CDI file adds to a container, such as that of a driver's library."""
+
     host_path: str
     container_path: AbsolutePath
     options: tuple[str, ...] = ()
@@ -38,6 +45,8 @@ class Mount(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Hook(msgspec.Struct, frozen=True, rename="camel"):
+    """A program that a CDI file wants to have run while a container is set up."""
+
     hook_name: str
     path: AbsolutePath
     args: tuple[str, ...] = ()
@@ -46,7 +55,9 @@ class Hook(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Edits(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """What a container gets with a device. A file with any other kind of edit is refused."""
+    """The changes that a CDI file makes to a container that gets a device. A file with any other kind of edit is
+    refused.
+    """
 
     env: tuple[Variable, ...] = ()
     device_nodes: tuple[DeviceNode, ...] = ()
@@ -69,7 +80,7 @@ class _File(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Device(msgspec.Struct, frozen=True):
-    """One device of a file. `common` are the edits for any device of that file."""
+    """One device that a CDI file describes. `common` are the edits for any device of that file."""
 
     kind: str
     name: str

@@ -27,12 +27,18 @@ MAX_GPUS: Final = 64
 """Maximum GPUs discovered per host. As of 2026, hosts have at most 16."""
 
 VGA: Final = "0x0300"
+"""The PCI class of VGA controllers."""
 CLASSES: Final = (VGA, "0x0302", "0x0380", "0x1200")
-"""Also 3D and other display controllers, and accelerators. sysfs' `class` has two more digits."""
+"""The PCI classes that may be GPUs: VGA, 3D and other display controllers, and accelerators. sysfs' `class` has two
+more digits.
+"""
 
 NVIDIA: Final = "0x10de"
+"""NVIDIA's PCI vendor id."""
 AMD: Final = "0x1002"
+"""AMD's PCI vendor id."""
 INTEL: Final = "0x8086"
+"""Intel's PCI vendor id."""
 _SHARED_NODES: Final[dict[str, tuple[str, ...]]] = {
     NVIDIA: ("/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools"),
     AMD: ("/dev/kfd",),
@@ -72,13 +78,13 @@ class Gpu(msgspec.Struct, frozen=True):
     shared: tuple[Node, ...] = ()
     description: cdi.Device | None = None
     warning: str = ""
-    """What an image will lack."""
+    """A warning about what an image will lack with this GPU."""
     uuid: str = ""
     """`GPU-…` for NVIDIA's cards, else empty."""
 
     @property
     def devices(self) -> tuple[Node, ...]:
-        """For the container's /dev."""
+        """The GPU's device nodes, for the container's /dev."""
         return (*self.nodes, *self.shared)
 
 
@@ -107,7 +113,9 @@ def discover(root: str = "/") -> tuple[Gpu, ...]:
 
 
 def _rank(top: Path, gpu: Gpu) -> tuple[object, ...]:
-    """If the operator declares fewer GPUs than the host has, those that probably drive a screen stay unused."""
+    """The GPU's sort key. If the operator declares fewer GPUs than the host has, those that probably drive a screen
+    stay unused.
+    """
     is_integrated = (gpu.vendor, gpu.address) == (INTEL, _INTEL_INTEGRATED)
     vendor_rank = [*_SHARED_NODES, gpu.vendor].index(gpu.vendor)
     has_outputs = text_of(top / "sys/bus/pci/devices" / gpu.address / "class").startswith(VGA)

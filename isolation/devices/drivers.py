@@ -1,4 +1,4 @@
-"""What an image gets with its GPUs beside their nodes: the files, variables and hooks that their CDI files name."""
+"""Gives a container with an image the driver of its GPUs: the files, variables and hooks that their CDI files name."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from mesos_actor.isolation.devices.discovery import Gpu
 from mesos_actor.isolation.pipeline.isolator import IsolatorError
 
 HOOK = "createContainer"
-"""The kind that nvidia-ctk writes."""
+"""The kind of CDI hook that is run, which is the kind that nvidia-ctk writes."""
 HOOK_TIMEOUT_S = 60
-"""For a hook that states none."""
+"""The timeout of a hook that states none."""
 
 
 def driver_variables(gpus: Sequence[Gpu]) -> dict[str, str]:

@@ -31,19 +31,26 @@ ANY: Final = -1
 """Wildcard for a major or minor number."""
 
 MAX_RULES: Final = 512
-"""Far below the 4,096 instructions that every kernel takes."""
+"""The most rules in a device filter. They stay far below the 4,096 instructions that every kernel accepts."""
 MAX_MAJOR: Final = (1 << 12) - 1
+"""The highest major number of a device."""
 MAX_MINOR: Final = (1 << 20) - 1
+"""The highest minor number of a device."""
 
 MKNOD: Final = 1
+"""The access bit for creating a device node (BPF_DEVCG_ACC_MKNOD)."""
 READ: Final = 2
+"""The access bit for reading a device (BPF_DEVCG_ACC_READ)."""
 WRITE: Final = 4
+"""The access bit for writing to a device (BPF_DEVCG_ACC_WRITE)."""
 _ACCESS: Final = {"m": MKNOD, "r": READ, "w": WRITE}
 _KIND: Final = {"b": 1, "c": 2}
 
 
 class DeviceRule(msgspec.Struct, frozen=True):
-    """Allows `access`, a combination of r, w and m (mknod), to devices with this kind and these numbers."""
+    """A rule of the device filter. It allows `access`, a combination of r, w and m (mknod), to devices with this kind
+    and these numbers.
+    """
 
     kind: str
     major: int
@@ -67,10 +74,14 @@ DEFAULT_RULES: Final = (
     DeviceRule("c", 1, 9, "rwm"),  # /dev/urandom
     DeviceRule("c", 1, 8, "rwm"),  # /dev/random
 )
-"""Mesos' whitelist (devices.cpp, DEFAULT_WHITELIST_ENTRIES): any node may be created, but only these opened."""
+"""The rules that every container gets: any node may be created, but only these opened. They are Mesos' whitelist
+(devices.cpp, DEFAULT_WHITELIST_ENTRIES).
+"""
 
 FUSE_RULE: Final = DeviceRule("c", 10, 229, "rw")
-"""/dev/fuse, for tasks without an image. Apptainer needs it for a .sif file. The host's file mode still decides."""
+"""The rule that allows /dev/fuse, for tasks without an image. Apptainer needs it for a .sif file. The host's file mode
+still decides.
+"""
 
 
 def program_of(rules: Iterable[DeviceRule]) -> bytes:
@@ -165,11 +176,11 @@ _ALLOW_MULTI = 1 << 1
 _REPLACE = 1 << 2
 _LOG_BYTES = 4_096
 _MAX_ATTACHED = 64
-"""The kernel's own bound, BPF_CGROUP_MAX_PROGS."""
+"""The most programs that the kernel attaches to one hook of a cgroup (BPF_CGROUP_MAX_PROGS)."""
 
 
 class Hook(msgspec.Struct, frozen=True):
-    """Where the kernel runs a cgroup's program: a `bpf_prog_type` and a `bpf_attach_type`."""
+    """A point at which the kernel runs a cgroup's eBPF program: a `bpf_prog_type` and a `bpf_attach_type`."""
 
     name: str
     program_type: int
@@ -177,6 +188,7 @@ class Hook(msgspec.Struct, frozen=True):
 
 
 DEVICES: Final = Hook("device filter", 15, 6)
+"""The hook at which the kernel checks access to devices."""
 
 
 def attach(directory: str, rules: Sequence[DeviceRule]) -> None:

@@ -1,4 +1,4 @@
-"""Asks the drivers for each GPU's model, memory and use: NVML for NVIDIA's cards, and sysfs for AMD's.
+"""Reads each GPU's model, memory and utilization from its driver: by NVML for NVIDIA's cards, and by sysfs for AMD's.
 
 A broken driver may never answer, so call this apart from the loop. Kernel document: Documentation/gpu/amdgpu/.
 """
@@ -59,7 +59,9 @@ def _read_nvidia(addresses: Sequence[str]) -> dict[str, GpuReading]:
 
 
 def _read_nvidia_card(address: str) -> GpuReading:
-    """Each question can fail by itself: a card with MIG tells its model, but not its use."""
+    """Read one card through NVML. Each query can fail by itself: a card with MIG reports its model, but not its
+    utilization.
+    """
     import pynvml
 
     errors = []

@@ -1,4 +1,4 @@
-"""Which of the host's GPUs an agent may give out, and which of those are there now."""
+"""Selects the host's GPUs that an agent may assign to tasks, and checks which of them are present."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from mesos_actor.isolation.pipeline.records import Assigned
 from mesos_actor.protocol.messages.health import GpusCounted, GpusMeasured
 
 ASSIGNMENTS_DIRECTORY = "gpus"
-"""In the work directory: the records of which container has which cards."""
+"""The folder of the work directory that records which container has which cards."""
 BINDINGS_FILE = "gpu-bindings.json"
-"""In the work directory: which card each declared GPU is."""
+"""The file in the work directory that records which card each declared GPU is."""
 
 
 class _Bindings(msgspec.Struct, frozen=True):

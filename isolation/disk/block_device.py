@@ -39,7 +39,9 @@ class Disk(msgspec.Struct, frozen=True):
 
 
 class NoDisk(Exception):
-    """No suitable block device exists. The message explains why to the user who requested the limit."""
+    """The error raised when a directory has no block device on which I/O limits can be set. The message explains why to
+    the user who requested the limit.
+    """
 
 
 def disk_of(path: str, root: str = "/sys") -> Disk:

@@ -21,9 +21,11 @@ from mesos_actor.isolation.inside import closed_after, remove_all
 from mesos_actor.isolation.transfer.records import MAX_DEPTH
 
 LIST_NAME = ".mesos-actor-inherited"
+"""The file in a checkpoint folder that lists the entries that the folder has inherited."""
 MAX_ENTRIES = 100_000
+"""The most entries in the list of inherited entries. The deletion of further ones is not noticed."""
 MAX_LIST_BYTES = 32 << 20
-"""The deletion of entries beyond these bounds is not noticed."""
+"""The most bytes that are read of the list of inherited entries. Deletions beyond this bound are not noticed."""
 
 Version = tuple[bytes, str]
 """An entry's path, and its time and size. These are empty for a directory."""

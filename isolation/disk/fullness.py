@@ -9,14 +9,17 @@ from __future__ import annotations
 from typing import Literal, NamedTuple
 
 LOW_SHARE = 20
-"""On a small file system, the low watermark is its size divided by this."""
+"""The divisor that gives a small file system's low watermark from its size."""
 LOW_FILES = 1_000
 """The low watermark for free inodes, if they are counted. On a small file system, LOW_SHARE applies."""
 RECOVERY_FACTOR = 2
 """The ratio of the high watermark to the low one."""
 LONGEST_LOOK_S = 1.0
+"""The longest interval between two checks of free space."""
 SHORTEST_LOOK_S = 0.05
+"""The shortest interval between two checks of free space."""
 FULL_LOOK_S = 0.5
+"""The interval between two checks of free space while the disk is full."""
 
 Lacking = Literal["", "space", "inodes"]
 

@@ -32,10 +32,13 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.ports import TimerHandle
 
 DEFAULT_MAX_BYTES = 20 << 30
+"""The default size limit of a home on a large disk."""
 DEFAULT_HOMES_PER_DISK = 10
+"""The divisor that gives a home's default size limit from the size of a small disk."""
 REFUSAL_FACTOR = 2
+"""The multiple of its limit above which a home starts no more tasks."""
 PAUSE_FACTOR = 20
-"""The pause after a round of measurements is at least this many times as long as the round."""
+"""The least pause after a round of measurements, as a multiple of the round's duration."""
 
 
 class _Excess(NamedTuple):
@@ -46,7 +49,9 @@ class _Excess(NamedTuple):
 
 
 class Homes:
-    """Creates and limits the homes of one agent. `containers` returns the ids of its containers."""
+    """Creates the home directories that one agent provides to users, and limits their size. `containers` returns the
+    ids of its containers.
+    """
 
     def __init__(
         self, work_dir: Path, settings: ContainerSettings, containers: Callable[[], Collection[ContainerId]]

@@ -20,9 +20,11 @@ from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.runtime.work_directory import IMAGE_FILE
 
 TIMEOUT_S = 240.0
-"""Limit on each program, below the start timeout of the systemd unit."""
+"""The timeout of each program that creates or mounts the image. It is below the start timeout of the systemd unit."""
 BYTES_PER_INODE = 4_096
-"""The image has an inode for each block, so that small files cannot use them up before the space."""
+"""The image's space per inode. The image has an inode for each block, so that small files cannot use them up before the
+space.
+"""
 _UNFINISHED = f"{IMAGE_FILE}.new"
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 # With -m 0, all that the agent offers is available to tasks. Discards would punch holes into the image.

@@ -49,13 +49,13 @@ from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
 from mesos_actor.protocol.ports import TimerHandle
 
 MAX_TRIES = 64
-"""Maximum ids tried to find one with no remaining usage."""
+"""The most project ids that are tried to find one with no remaining usage."""
 MAX_DEPTH = 100
 """Maximum directory depth of the files fetched into a sandbox, as in usage.py."""
 
 
 class DiskProjects:
-    """Manages the projects of sandboxes. The caller holds the isolator's lock."""
+    """Manages the project quotas that limit sandboxes' disk usage. The caller holds the isolator's lock."""
 
     def __init__(self, quotas: ProjectQuotas, used: Iterable[int] = ()) -> None:
         self.quotas = quotas
@@ -117,8 +117,9 @@ class DiskProjects:
 
 
 INTERVAL_S = 15.0
-"""(Mesos: --container_disk_watch_interval, 15 s.)"""
+"""The interval between two checks of sandboxes' disk usage (Mesos: --container_disk_watch_interval, 15 s)."""
 WALK_EVERY = 8
+"""The number of checks of a project quota for each one that also scans the sandbox."""
 
 
 class DiskRecord(msgspec.Struct, frozen=True):
@@ -126,7 +127,7 @@ class DiskRecord(msgspec.Struct, frozen=True):
 
     container_id: ContainerId
     sandbox: bytes
-    """Its path."""
+    """The sandbox's path."""
     limit_bytes: int | None
     """The limit in effect; None: no limit."""
     wanted_bytes: int | None
@@ -153,8 +154,9 @@ class _Tracked(msgspec.Struct):
 
 
 class DiskIsolator(BaseIsolator):
-    """Enforces disk limits; see the module docstring. `only_images` leaves commands without an image unlimited.
-    `schedule` and `open_quotas` are for tests."""
+    """The isolator that kills a container whose sandbox exceeds its disk limit; see the module docstring. `only_images`
+    leaves commands without an image unlimited. `schedule` and `open_quotas` are for tests.
+    """
 
     name = "disk"
 

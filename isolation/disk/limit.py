@@ -11,16 +11,20 @@ from mesos_actor.isolation.disk.usage import DiskUsage
 from mesos_actor.isolation.pipeline.isolator import Limitation
 
 FIRST_PROJECT = 5_000
+"""The lowest project id that the agent gives to a sandbox (Mesos: --xfs_project_range)."""
 LAST_PROJECT = 10_000
-"""Project ids that are the agent's own (Mesos: --xfs_project_range)."""
+"""The highest project id that the agent gives to a sandbox."""
 FIRST_VOLUME_PROJECT = 1 << 30
+"""The base of volumes' project ids. A volume's id is this plus its directory's inode number, so it is unique on its
+disk without a record.
+"""
 LAST_VOLUME_PROJECT = (1 << 32) - 2
-"""A volume's project id is the first plus its directory's inode number. So it is unique on its disk, unrecorded."""
+"""The highest project id of a volume."""
 HEADROOM_BYTES = 10 << 20
 """The gap between the limit and the hard quota. A container whose usage is in the gap is killed (as in Mesos with
 --xfs_kill_containers). Without the gap, an exactly full sandbox would look the same as one that needs more."""
 MAX_NAME = 200
-"""Reported directory names are cut to this many trailing characters."""
+"""The most characters of a directory's name that are reported, counted from its end."""
 _MIB = 1 << 20
 
 
@@ -50,8 +54,9 @@ def shown_name(name: str) -> str:
 
 
 class ProjectIds:
-    """Allocates project ids. A released id is reused last, because its sandbox is charged to it until garbage
-    collection."""
+    """Allocates the ids of sandboxes' project quotas. A released id is reused last, because its sandbox is charged to
+    it until garbage collection.
+    """
 
     def __init__(self, first: int = FIRST_PROJECT, last: int = LAST_PROJECT, used: Iterable[int] = ()) -> None:
         if not 0 < first <= last < (1 << 32) - 1:

@@ -22,7 +22,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.file_names import naming
 
 _QUOTACTL_FD = 443
-"""The system call's number, the same on every architecture."""
+"""The number of the system call quotactl_fd, the same on every architecture."""
 _Q_GETQUOTA = 0x800007
 _Q_SETQUOTA = 0x800008
 _PROJECT = 2
@@ -30,20 +30,21 @@ _BLOCK_LIMITS = 1
 _DQBLK = struct.Struct("=8QI4x")
 """struct if_dqblk: hard and soft limit in units, bytes in use, the same for inodes, two times, valid-field flags."""
 UNIT_BYTES = 1_024
-"""The unit of limits, regardless of block size. Limits are rounded up to it."""
+"""The unit of quota limits, regardless of block size. Limits are rounded up to it."""
 _GET_XATTR = 0x801C581F
 _SET_XATTR = 0x401C5820
 _FSXATTR = struct.Struct("=5I8x")
 """struct fsxattr: flags, two sizes, project, one size more."""
 _INHERIT = 0x200
 XFS_MAGIC = 0x58465342
+"""The number by which statfs(2) identifies XFS."""
 _STATFS_LONGS = 32
-"""More than struct statfs has. Its first field is the file system's type."""
+"""The length of a buffer that is larger than struct statfs. Its first field is the file system's type."""
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 class QuotaError(InvalidInput):
-    """Project quotas are unavailable. The message gives the unmet requirement and its fix."""
+    """The error raised when project quotas are unavailable. The message gives the unmet requirement and its fix."""
 
 
 class ProjectQuotas:

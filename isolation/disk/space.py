@@ -38,8 +38,9 @@ from mesos_actor.runtime.storage.reserve import Reserve, is_full, remedy
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((MeasureSandboxes, LookAtDisk), Sender.PORT)
+"""The messages that this port accepts, and who may send each."""
 _witnesses: dict[int, int] = {}
-"""Device -> a descriptor that hears of every failed write there since `keep_write_errors`."""
+"""Device -> a descriptor that reports every failed write there since `keep_write_errors`."""
 
 
 def keep_write_errors(directory: Path) -> None:
@@ -68,8 +69,9 @@ def space_of(path: Path) -> Space:
 
 
 class DiskSpacePort:
-    """Monitors the disk and notifies the local mailboxes in `low_bytes`. For each, the disk is full when less than its
-    number of bytes is free (on a small disk, a twentieth of its size)."""
+    """The port (I/O adapter) that monitors a disk's free space, and notifies the local mailboxes in `low_bytes`. For
+    each, the disk is full when less than its number of bytes is free (on a small disk, a twentieth of its size).
+    """
 
     def __init__(
         self,

@@ -36,45 +36,57 @@ from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = {SyncFiles: Sender.PORT, SyncOutput: Sender.PORT}
+"""The messages that this port accepts, and who may send each."""
 THREADS_PER_JOB = 32
+"""The most threads that sync the files of one job's tasks at a time."""
 MAX_SHARING = 32
-"""The requests that share one sync."""
+"""The most requests that share one sync."""
 MIN_TOGETHER = 3
-"""From so many sandboxes on, one syncfs costs less than the fsyncs of their files."""
+"""The fewest sandboxes for which one syncfs costs less than the fsyncs of their files."""
 MAX_UNWRITTEN_KIB = 16 << 10
-"""If the whole host has more to write, short tasks do not use syncfs."""
+"""The most unwritten data on the whole host with which short tasks still use syncfs."""
 MAX_OPEN_FILES = 64
-"""The files of one request whose writes are begun before the first is waited for."""
+"""The most files of one request whose writes are begun before the first is waited for."""
 MAX_DEPTH = 50
+"""The deepest tree that is synced file by file. For a deeper one, the whole file system is synced."""
 MAX_SYNCED_FILES = 20_000
-"""For a deeper tree, or more changed files, syncing the whole file system is the quicker way."""
+"""The most changed files that are synced one by one. For more, syncing the whole file system is quicker."""
 MAX_REMEMBERED = 1_000
-"""The directories whose last sync is known. Any other has all its files synced."""
+"""The most directories whose last sync is remembered. Any other has all its files synced."""
 OUTPUT_QUEUE = "output"
+"""The name of the thread queue that syncs tasks' output."""
 MAX_WAITING_OUTPUTS = 1_000
-"""Beyond this, a warning says that a task's output is left to the kernel, which writes within about 30 s."""
+"""The most requests to sync output that may wait. Beyond this, a warning says that a task's output is left to the
+kernel, which writes within about 30 s.
+"""
 LONGEST_WRITE_S = 60.0
-"""A file gets its time when a write begins, so it may have changed for this long after that time."""
+"""The longest time that one write is assumed to take. A file gets its time when a write begins, so it may have changed
+for this long after that time.
+"""
 
 _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
 _VANISHED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO)
-"""Another task that shares the directory has just removed or replaced an entry."""
+"""The errors that mean that another task that shares the directory has just removed or replaced an entry."""
 _NOT_WALKABLE = (errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.E2BIG)
-"""A tree cannot be synced file by file, but nothing is wrong with the disk."""
+"""The errors that mean that a tree cannot be synced file by file, although nothing is wrong with the disk."""
 _THOROUGH_SYNCFS = (0xEF53, XFS_MAGIC)
-"""On ext4 and XFS, syncfs is as safe as fsync. On FUSE, for example, it does not reach the server."""
+"""The file systems on which syncfs is as safe as fsync: ext4 and XFS. On FUSE, for example, it does not reach the
+server.
+"""
 _HONEST_SYNCFS_LINUX = (5, 17)
-"""Before this release, syncfs hides a failed commit of the journal."""
+"""The first release of Linux whose syncfs reports a failed commit of the journal."""
 
 
 def _is_syncfs_safe(path: Path) -> bool:
-    """Raises OSError."""
+    """Whether syncfs is as safe as fsync for this path. Raises OSError."""
     linux = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
     return linux >= _HONEST_SYNCFS_LINUX and magic_of(path) in _THOROUGH_SYNCFS
 
 
 def _unwritten_kib() -> int:
-    """Raises OSError, and ValueError if the kernel does not tell."""
+    """Return how much data the host has yet to write. Raises OSError, and ValueError if the kernel does not
+    report it.
+    """
     words = Path("/proc/meminfo").read_bytes().split()
     return sum(int(words[words.index(name) + 1]) for name in (b"Dirty:", b"Writeback:"))
 
@@ -227,7 +239,9 @@ def _sync_sandboxes(changed_since_s: Mapping[Path, float], parents: int) -> list
 
 
 def sync_streams(sandbox: Path) -> None:
-    """Write a sandbox's standard output and error to disk, with their notes and the way to them. Raises OSError."""
+    """Write a sandbox's standard output and error to disk, with their notes and their parent directories. Raises
+    OSError.
+    """
     with contextlib.closing(_TreeSync()) as tree:
         with closed_after(os.open(sandbox, _OPEN | os.O_DIRECTORY)) as directory:
             for name in (*STREAMS, *NOTE_NAMES.values(), WARNINGS_NAME):
@@ -247,7 +261,9 @@ class _Moment(NamedTuple):
 
 
 class SyncPort:
-    """Answers each SyncFiles. The agent's number of containers bounds those that wait. Also serves SyncOutput."""
+    """The port (I/O adapter) that writes tasks' files to disk, and answers each SyncFiles. The agent's number of
+    containers bounds those that wait. Also serves SyncOutput.
+    """
 
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()

@@ -27,7 +27,7 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.ports import TimerHandle
 
 ENTRIES_A_SLICE = 10_000
-"""Entries scanned per slice; takes about 20 ms."""
+"""The directory entries that one slice of a scan covers, in about 20 ms."""
 MAX_ENTRIES = 5_000_000
 """Maximum entries per sandbox; more would take too long to measure."""
 MAX_DEPTH = 100
@@ -42,7 +42,7 @@ _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class DiskUsage(msgspec.Struct, frozen=True):
-    """The result of a walk."""
+    """The disk usage of a directory tree, as measured by one scan."""
 
     used_bytes: int
     entries: int
@@ -74,7 +74,9 @@ class _Directory(msgspec.Struct, eq=False):
 
 
 class DiskWalk:
-    """One scan of the directory `path`. Call `step` on a thread until it returns a result, or call `close`."""
+    """One incremental scan of the disk usage of the directory `path`. Call `step` on a thread until it returns a
+    result, or call `close`.
+    """
 
     def __init__(self, path: str, max_entries: int = MAX_ENTRIES) -> None:
         """Raises OSError when the directory cannot be opened."""
@@ -191,7 +193,7 @@ def measured(path: str) -> DiskUsage:
 
 
 ENTRIES_PER_S = 5_000
-"""Takes 2 to 4 % of a core."""
+"""The rate at which all large directory trees together are scanned. It takes 2 to 4 % of a core."""
 MAX_WALKS = 16
 """Maximum concurrent scans; other sandboxes wait."""
 LOOKS_A_SLICE = 100
@@ -201,8 +203,9 @@ T = TypeVar("T")
 
 
 class WalkPacer:
-    """Lets large directory trees rest between their walks, so that all of them together cost ENTRIES_PER_S. Small trees
-    are always due."""
+    """A rate limiter for scans of large directory trees, which spaces them so that together they cover ENTRIES_PER_S.
+    Small trees are always due.
+    """
 
     def __init__(self) -> None:
         #: For each large tree, its entries and the end of its last walk.
@@ -215,7 +218,7 @@ class WalkPacer:
             self._walked[name] = (usage.entries, now_s)
 
     def select_due(self, names: Collection[ContainerId], now_s: float) -> list[ContainerId]:
-        """Return those of the trees that have rested long enough, and forget all trees that are not named."""
+        """Return the trees whose next scan is due, and forget all trees that are not in `names`."""
         self._walked = {name: self._walked[name] for name in names if name in self._walked}
         rest_s = sum(entries for entries, _ in self._walked.values()) / ENTRIES_PER_S
         resting = {name for name, (_, ended_s) in self._walked.items() if now_s < ended_s + rest_s}
@@ -223,7 +226,9 @@ class WalkPacer:
 
 
 class ScanTarget(NamedTuple):
-    """A sandbox to check. `counted` gives its project quota usage, if any; below `limit_bytes`, no scan is needed."""
+    """A sandbox whose disk usage is to be checked. `counted` gives its project quota usage, if any; below
+    `limit_bytes`, no scan is needed.
+    """
 
     container_id: ContainerId
     sandbox: str
@@ -232,14 +237,16 @@ class ScanTarget(NamedTuple):
 
 
 class Look(NamedTuple):
-    """The result for one sandbox."""
+    """The measured disk usage of one container's sandbox."""
 
     container_id: ContainerId
     usage: DiskUsage
 
 
 class Round:
-    """Checks each target once. `run` calls `step` on a thread until it is `done`."""
+    """One round of disk usage checks, which measures each sandbox once. `run` calls `step` on a thread until it is
+    `done`.
+    """
 
     def __init__(self, targets: Iterable[ScanTarget]) -> None:
         self._waiting = deque(targets)
@@ -326,7 +333,7 @@ def _look(target: ScanTarget, usage: DiskUsage, counted: int | None) -> Look:
 
 
 class Schedule(Protocol):
-    """A clock, timers and a worker thread."""
+    """The interface to a clock, timers and a worker thread, which tests can replace."""
 
     def now_s(self) -> float: ...
     def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle: ...
@@ -337,7 +344,7 @@ class Schedule(Protocol):
 
 
 class LoopSchedule:
-    """A Schedule backed by the running asyncio loop and a thread pool."""
+    """A clock, timers and worker threads, backed by the running asyncio loop and a thread pool."""
 
     def __init__(self, threads: int = 1, name: str = "disk") -> None:
         self._loop = asyncio.get_running_loop()

@@ -32,6 +32,7 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.store import sync_directory
 
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT, MergeDirectories: Sender.PORT}
+"""The messages that this port accepts, and who may send each."""
 
 
 def check_disks(declared: Resources) -> None:
@@ -47,8 +48,10 @@ def check_disks(declared: Resources) -> None:
 
 
 class VolumesPort:
-    """Creates and limits a directory at once, because a launch may follow in the same turn. Deletes and measures on
-    threads, so that one top-level role's large volumes do not delay another's."""
+    """The port (I/O adapter) that manages the directories of persistent volumes. It creates and limits a directory at
+    once, because a launch may follow in the same turn. It deletes and measures on threads, so that one top-level role's
+    large volumes do not delay another's.
+    """
 
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()

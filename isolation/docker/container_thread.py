@@ -58,15 +58,21 @@ from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, pars
 ENGINE_PAUSE_S = 1.0
 """Retry delay while the engine is unreachable."""
 VANISHED_TRIES = 10
-"""For so many delays after a container's process has gone, the engine may still come back and tell the exit code."""
+"""The number of retry delays after a container's process has gone in which the engine may still return and report the
+exit code.
+"""
 NOBODY = 65_534
+"""The id of the user and group `nobody`, for a name that the host does not know."""
 OPEN_NETWORK_WARNING = (
     "Docker Engine runs the task, and there the network 'own' is the engine's bridge, which reaches other hosts; "
     "for only a loopback, choose the network 'none'"
 )
+"""The warning for a task whose network `own` is Docker Engine's."""
 
 
 class WatchOptions(msgspec.Struct, frozen=True):
+    """The agent's settings that the threads of all its Docker containers share."""
+
     key: str
     work_dir: Path
     volume_roots: tuple[str, ...] = ()
@@ -77,8 +83,10 @@ class WatchOptions(msgspec.Struct, frozen=True):
 
 
 class ContainerThread(msgspec.Struct, eq=False, dict=True):
-    """Manages one container; `launch` is None if it was recovered after an agent restart. `tell(kind, what)` reports
-    `started` with an EngineState, `ended` with a ContainerExited, `failed` with an IsolatorError, `log` with a text."""
+    """The thread that manages one Docker container from image pull to exit. `launch` is None if the container was
+    recovered after an agent restart. `tell(kind, what)` reports `started` with an EngineState, `ended` with a
+    ContainerExited, `failed` with an IsolatorError, `log` with a text.
+    """
 
     open_engine: Callable[[], Engine]
     options: WatchOptions
@@ -162,7 +170,9 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         return state
 
     def _is_engine_there(self) -> bool:
-        """An engine that shuts down refuses calls on its open connections, and accepts no new connection."""
+        """Whether the engine accepts a new connection. An engine that shuts down refuses calls on its open connections,
+        and accepts no new connection.
+        """
         with ignoring("away"), closing(self.open_engine()) as engine:
             engine.ping()
             return True
@@ -305,7 +315,7 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
                 add_warning(self.sandbox, warning)
 
     def _check_named(self, volume: Volume) -> None:
-        """The engine would silently create a missing volume as an empty local one."""
+        """Check that a named volume exists. The engine would silently create a missing volume as an empty local one."""
         driver = self._engine.volume_driver(volume.name)
         if not driver:
             raise IsolatorError("sandbox", f"volume: {volume.name!r} is not on this host; run `docker volume create`")

@@ -77,12 +77,15 @@ from mesos_actor.protocol.validation.network import port_taken_text
 from mesos_actor.protocol.validation.team_limits import default_pids
 
 CALL_THREADS = 8
+"""The number of threads for calls to Docker Engine."""
 PAUSES_PER_PING = 5
-"""An engine that answers is asked again after so many retry delays."""
+"""The interval between pings of an engine that answers, in retry delays."""
 
 
 class EngineCalls:
-    """The thread pool for engine calls; create it on the loop. `refused` is called on the loop for permanent errors."""
+    """The thread pool for calls to Docker Engine; create it on the loop. `refused` is called on the loop for permanent
+    errors.
+    """
 
     def __init__(self, open_engine: Callable[[], Engine], pause_s: float, refused: Callable[[str, str], None]) -> None:
         self._open = open_engine
@@ -120,7 +123,7 @@ class EngineCalls:
 
 
 MAX_PULLS = 4
-"""Images fetched at the same time; the others wait."""
+"""The most images that are pulled at the same time; the others wait."""
 MAX_CONTAINERS = 1_000
 """Maximum tracked containers, with a thread and a relay each. Further launches fail."""
 MAX_WAITING = 10_000
@@ -128,7 +131,9 @@ MAX_WAITING = 10_000
 
 
 class _Container(msgspec.Struct, eq=False):
-    """`exit` is set when it has ended, `state` once it was started; neither: it is being prepared."""
+    """One tracked Docker container. `exit` is set when it has ended, `state` once it was started; neither: it is being
+    prepared.
+    """
 
     recovery: int
     """The number of RecoverContainers received before the launch. Those cannot make it an orphan."""
@@ -163,7 +168,7 @@ def _container_id_of(state: EngineState) -> ContainerId:
 
 
 class DockerContainerizer:
-    """Runs containers in an engine. See protocol/ports.py for the port lifecycle.
+    """The containerizer that runs containers in Docker Engine. See protocol/ports.py for the port lifecycle.
 
     `volume_roots`: host directories that tasks may use as volumes. `pids_limit`: the default process limit; 0: none.
     `engine` is for tests; otherwise DOCKER_HOST selects the engine.
@@ -229,7 +234,7 @@ class DockerContainerizer:
             self._outlet.log("engine_queue_full", level="error", kind=type(message).__name__)
 
     def on_flush(self) -> None:
-        """Nothing is buffered."""
+        """Does nothing: no message is buffered."""
 
     def close(self) -> None:
         """Disconnect from the engine. The containers keep running."""
@@ -248,7 +253,7 @@ class DockerContainerizer:
     # -- the engine -----------------------------------------------------------------------------------------------
 
     def _check_engine(self) -> None:
-        """Ask the engine again and again whether it is there, and once for its containers. Runs on its own thread."""
+        """Ping the engine periodically, and list its containers once. Runs on its own thread."""
         has_listed = False
         has_loaded = False
         load_at_s = time.monotonic() + VANISHED_TRIES * self._options.pause_s
@@ -616,7 +621,9 @@ class DockerContainerizer:
         answer_lookup(message, self._find_digest, self._pull_image, self._calls.threads, self._reporter.send)
 
     def _find_digest(self, launch: LaunchContainer, known_digest: str) -> ImageSummary:
-        """The agent asks the registry itself, so that it works alike with every engine."""
+        """Look up the digest of the launch's image. The agent asks the registry itself, so that it works alike with
+        every engine.
+        """
         closed_subnet = self._registries.closed_subnet if launch.team_name else ""
         options = msgspec.structs.replace(
             self._registries, closed_subnet=closed_subnet, avoids_loopback=launch.avoids_loopback

@@ -24,12 +24,17 @@ from mesos_actor.protocol.errors import MesosActorError
 CALL_TIMEOUT_S = 120
 """Timeout of one call, like kubelet's --runtime-request-timeout. An engine is slow while starting many containers."""
 PING_TIMEOUT_S = 30
+"""The timeout of a ping of the engine."""
 API_VERSION = "1.41"
-"""The oldest version with all features that we use (Docker 20.10). A newer one is used if the engine demands that."""
+"""The oldest version of the engine's API with all features that we use (Docker 20.10). A newer one is used if the
+engine demands that.
+"""
 ACTIONS = ("kill", "oom", "die", "stop", "destroy")
-"""The events that tell how a container has ended."""
+"""The engine's events that show how a container has ended."""
 MAX_HEADER_BYTES = 16 << 10
+"""The largest HTTP header that is accepted at the start of a stream from the engine."""
 MAX_LISTED = 100_000
+"""The most containers that the engine is asked to list."""
 _NO_TLS_OR_SSH = (
     "DOCKER_HOST: TLS and ssh are not supported; name the engine's Unix socket, and unset DOCKER_TLS_VERIFY and "
     "DOCKER_CERT_PATH"
@@ -38,8 +43,9 @@ _NO_PROGRAM = re.compile(r'exec: "([^"]*)": (?:executable file not found|stat [^
 
 
 class EngineError(MesosActorError):
-    """An engine call failed. `kind`: `image` (image unavailable), `conflict` (name in use), `missing` (no such
-    container), `refused` (permanent error), `away` (engine unreachable: retry)."""
+    """The error raised when a call to Docker Engine fails. `kind`: `image` (image unavailable), `conflict` (name in
+    use), `missing` (no such container), `refused` (permanent error), `away` (engine unreachable: retry).
+    """
 
     def __init__(self, kind: str, text: str) -> None:
         super().__init__(text)
@@ -47,7 +53,7 @@ class EngineError(MesosActorError):
 
 
 class Exec(NamedTuple):
-    """A command that was started in a running container."""
+    """A command that Docker Engine has started in a running container."""
 
     exec_id: str
     input: socket.socket
@@ -56,14 +62,14 @@ class Exec(NamedTuple):
 
 
 class EngineImage(NamedTuple):
-    """An image in the engine's store."""
+    """An image in Docker Engine's store."""
 
     image_id: str
     has_command: bool
 
 
 class ignoring(contextlib.AbstractContextManager[None]):
-    """Suppresses an EngineError of one of these kinds."""
+    """A context manager that suppresses Docker Engine's errors (EngineError) of the given kinds."""
 
     def __init__(self, *kinds: str) -> None:
         self._kinds = kinds
@@ -92,7 +98,7 @@ def _version_numbers(version: str) -> tuple[int, ...]:
 
 
 class Engine:
-    """A connection to the engine. Every method may raise EngineError.
+    """A connection to Docker Engine's API. Every method may raise EngineError.
 
     The API's version is agreed at the first call. The engine may be upgraded at any time, so do not keep an Engine.
     """

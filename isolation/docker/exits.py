@@ -19,7 +19,7 @@ STOPPED = "Docker Engine has stopped the container"
 REMOVED = "somebody removed the container from the engine"
 UNSEEN = "the container has ended while Docker Engine or the agent was away"
 NO_EXIT_CODE = 255
-"""What a restarted engine shows for a container that has vanished."""
+"""The exit code that a restarted engine shows for a container that has vanished."""
 
 
 def reported_exit(container_id: ContainerId, state: EngineState, report: RelayReport) -> ContainerExited | None:

@@ -1,4 +1,4 @@
-"""Records which of the engine's images were pulled with a secret. The engine has one store for all teams.
+"""Records which of Docker Engine's images were pulled with a secret. The engine has one store for all teams.
 
 A repository is private while its directory has an entry: a pull in progress, or a permit. A permit says that the
 registry has given one image to one team with one login. Anybody else must pull, so that the registry decides. Images
@@ -19,9 +19,13 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
 
 MAX_PERMITS = 200
-"""For one repository. The oldest are forgotten, which costs their holders a request to the registry."""
+"""The most permits that are kept for one repository. The oldest are forgotten, which costs their holders a request to
+the registry.
+"""
 MAX_PINS = 2_000
-"""For the host. The oldest are forgotten, and those tags then need their registry."""
+"""The most pins of tags to images that the host keeps. The oldest are forgotten, and those tags then need their
+registry.
+"""
 _LOCK = threading.Lock()
 
 
@@ -30,7 +34,7 @@ def _digest(*texts: str) -> str:
 
 
 class ImagePermit:
-    """One launch's right to its image. Methods raise OSError."""
+    """One launch's permission to use an image in Docker Engine's shared store. Methods raise OSError."""
 
     def __init__(self, directory: Path, launch: LaunchContainer, login: Login | None) -> None:
         reference = parse_image_reference(launch.command.image)
@@ -69,7 +73,8 @@ class ImagePermit:
 
 
 class LastPin:
-    """The engine's name of the image that a team last ran under the tag of `launch`. Methods raise OSError.
+    """The stored record of which image in Docker Engine a team last ran under the tag of `launch`. Methods raise
+    OSError.
 
     While the registry is away, a new job can name only the tag. The engine's own tags cannot serve for that: they are
     for all teams, and a user may write any digest behind a tag.

@@ -1,4 +1,4 @@
-"""What the host knows about a Docker container's processes, without asking the engine."""
+"""Inspects and kills a Docker container's processes on the host, without asking the engine."""
 
 from __future__ import annotations
 

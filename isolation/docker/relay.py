@@ -1,4 +1,5 @@
-"""The agent's side of a container's relay (relay_process.py): starts the relay, waits for it, and reads its report.
+"""The agent's side of the process that relays a Docker container's output (relay_process.py): starts the relay, waits
+for it, and reads its report.
 
 A relay holds a lock on its report's file, so a restarted agent can wait for a relay that is not its child.
 
@@ -32,20 +33,28 @@ from mesos_actor.isolation.output.files import STREAMS, open_sandbox
 from mesos_actor.runtime.own_python import own_python
 
 RELAYS_DIRECTORY = "docker_relays"
+"""The folder of the work directory that holds the relays' files."""
 REPORT_SUFFIX = ".json"
+"""The suffix of a relay's report file."""
 STATE_SUFFIX = ".state"
-"""Of the file that saved_states.py keeps beside a report."""
+"""The suffix of the file that saved_states.py keeps beside a report."""
 OVERLAP_S = 0.05
-"""A file's time is coarse, so the log's entries from this long after that time may be in the file already."""
+"""The time after an output file's last change from which entries of the engine's log may be in the file already. A
+file's time is coarse.
+"""
 MAX_OVERLAP_ENTRIES = 1_000
+"""The most entries of the engine's log that are compared with the end of an output file."""
 GAP_NOTE = (
     "the connection to this container was interrupted. The output of that time comes from Docker Engine's"
     " log, and may be incomplete or repeated."
 )
+"""The warning for a task whose output was partly recovered from the engine's log."""
 
 
 class RelayReport(msgspec.Struct, frozen=True):
-    """What a relay has seen. A later release reads this, so fields may only be added."""
+    """The report that the output relay of a Docker container writes about the container's events and exit. A later
+    release reads this, so fields may only be added.
+    """
 
     actions: frozenset[str] = frozenset()
     """The names of the container's events."""
@@ -72,7 +81,9 @@ def remove_other_reports(work_dir: Path, names: Collection[str]) -> None:
 
 
 class Relay:
-    """The relay of the container with `name` in the engine. `warn` is told why output is not kept."""
+    """The agent's handle to the process that relays the output of the Docker container `name`. `warn` is told why
+    output is not kept.
+    """
 
     def __init__(self, work_dir: Path, name: str, warn: Callable[[str], None]) -> None:
         self._report = report_path(work_dir, name)

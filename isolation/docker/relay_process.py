@@ -17,15 +17,18 @@ import time
 from contextlib import suppress
 
 HEADER_BYTES = 8
-"""Of a frame: the stream's number, three zeros, and the size. (Docker Engine API, ContainerAttach)"""
+"""The size of a frame's header: the stream's number, three zeros, and the size. (Docker Engine API, ContainerAttach)"""
 READ_BYTES = 256 << 10
+"""The size of one read from the engine."""
 REPORT_BYTES = 1_024
-"""A report is padded to this size and overwritten in place, so that it can still be written when the disk is full."""
+"""The fixed size of a report. A report is padded and overwritten in place, so that it can still be written when the
+disk is full.
+"""
 STOP_WAIT_S = 60.0
 """How long the relay waits after `die` for the event `stop`, if the engine has sent the container's stop signal. An
 engine that stops many containers at once sends that event seconds late."""
 DESTROY_WAIT_S = 2.0
-"""The same for the event `destroy`, after any other signal."""
+"""How long the relay waits after `die` for the event `destroy`, if the engine has sent any other signal."""
 END_WAIT_S = 10.0
 """How long the end of the output may follow the event `die` in silence, or the other way round."""
 
@@ -77,7 +80,7 @@ class _Output:
 
 
 class Events:
-    """Collects a container's events, which arrive as lines of JSON."""
+    """Collects a container's events from Docker Engine, which arrive as lines of JSON."""
 
     def __init__(self) -> None:
         self._partial_line = b""

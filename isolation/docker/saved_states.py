@@ -16,11 +16,11 @@ from mesos_actor.isolation.docker.relay import RELAYS_DIRECTORY, REPORT_SUFFIX, 
 from mesos_actor.isolation.docker.spec import EngineState
 
 COMPLETE_MARKER = "docker_states_saved"
-"""Exists once the containers of earlier agents are saved too."""
+"""The name of a file that exists once the containers of earlier agents are saved too."""
 
 
 class SavedState(msgspec.Struct, frozen=True):
-    """A container as the engine has last shown it."""
+    """The state of a container as Docker Engine last reported it, saved on disk."""
 
     state: EngineState
     was_visible: bool

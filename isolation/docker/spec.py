@@ -50,7 +50,9 @@ from mesos_actor.protocol.validation.rlimits import rlimits_error
 from mesos_actor.protocol.validation.team_limits import default_pids
 
 SHARES_A_CPU = 1_024
+"""The CPU shares that a container gets for each requested cpu."""
 SHARES_MIN = 2
+"""The fewest CPU shares of a container."""
 _NOT_KEPT = ("cpus_burst_us", "mem_high_bytes", "io_weight", "hugetlb", "pinned_cpus")
 """Unsupported limits. CpusetCpus could pin processors, but could not keep the engine's other containers off them."""
 _RATES = {
@@ -62,7 +64,7 @@ _RATES = {
 _NO_ULIMITS = ("as",)
 """The rlimits that the engine does not accept (go-units, ulimit.go)."""
 NO_QUOTA = -1
-"""Means "unlimited" for a quota or a process count."""
+"""The value that means "unlimited" for a quota or a process count."""
 
 
 def engine_limits(
@@ -140,9 +142,13 @@ def engine_update(resources: Resources, limits: TaskLimits, pids_limit: int = 0)
 
 
 CONTAINER_LABEL = "mesos-actor.container"
+"""The Docker label that holds our id of a container."""
 FRAMEWORK_LABEL = "mesos-actor.framework"
+"""The Docker label that holds the id of a container's framework."""
 AGENT_LABEL = "mesos-actor.agent"
+"""The Docker label that holds the key of a container's agent."""
 MAX_NAME = 63
+"""The most characters of a container's id that its name in the engine includes."""
 ENGINE_FIELDS = frozenset(
     (
         *("argv", "shell", "env", "user", "container", "rlimits", "cwd", "stop_signal"),
@@ -163,7 +169,7 @@ _UNSAFE = re.compile(r"[^a-zA-Z0-9_.-]").sub
 
 
 class EngineState(msgspec.Struct, frozen=True):
-    """The state of one container, as reported by the engine."""
+    """The state of one container, as reported by Docker Engine."""
 
     engine_id: str
     status: str

@@ -16,9 +16,9 @@ from typing import IO
 from mesos_actor.isolation.docker.engine import Engine, EngineError
 
 REGISTRY = "mesos-actor.invalid"
-"""The start of the derived images' names. No task may name such an image, which may be another team's private one."""
+"""The prefix of the derived images' names. No task may name such an image, which may be another team's private one."""
 MAX_LAYER_BYTES = 64 << 20
-"""Enough for about 100,000 directories."""
+"""The largest layer that is added to a team's image: enough for about 100,000 directories."""
 
 
 def derived_name(image_id: str, user: str) -> str:

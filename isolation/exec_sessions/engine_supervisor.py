@@ -28,6 +28,7 @@ from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
 
 HEADER_BYTES = 8
+"""The size of the header of a frame in the engine's output stream."""
 POLL_S = 0.05
 """Interval at which the engine is asked whether the command has started or ended, and the window is measured."""
 
@@ -104,7 +105,9 @@ class _Session:
             self._kill_session()
 
     def _kill_session(self) -> None:
-        """The engine makes the command a session leader, so the session id also finds a shell's jobs."""
+        """Kill the command's Unix session. The engine makes the command a session leader, so the session id also finds
+        a shell's jobs.
+        """
         for pid in (int(path.name) for path in Path("/proc").glob("[0-9]*")) if self._pid else ():
             if (
                 (stat := stat_of(pid)) is not None

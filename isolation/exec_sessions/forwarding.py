@@ -1,4 +1,6 @@
-"""A session that carries a client's TCP connections to one port of a task. Its streams are a multiplexer's batches."""
+"""Port forwarding: a session that carries a client's TCP connections to one port of a task. Its streams are a
+multiplexer's batches.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +19,20 @@ from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES, ExecResult,
 from mesos_actor.runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
 
 MAX_CONNECTIONS_OF_ALL = 4 * MAX_CONNECTIONS
-"""Of one agent; a tenant may have MAX_CONNECTIONS. Each can hold BATCH_BYTES of its memory."""
+"""The most connections that one agent forwards; a tenant may have MAX_CONNECTIONS. Each can hold BATCH_BYTES of its
+memory.
+"""
 CONNECT_TIMEOUT_S = 30
+"""The timeout for connecting to a task's port."""
 POLL_S = 0.01
+"""The interval at which an unfinished step in the task's network is polled."""
 T = TypeVar("T")
 
 
 class Forwarding(Streams):
-    """Answers `request`. `sessions` is a live view of all the agent's sessions. Raises MesosActorError."""
+    """A session that forwards a client's TCP connections to a task's port, and answers `request`. `sessions` is a live
+    view of all the agent's sessions. Raises MesosActorError.
+    """
 
     def __init__(
         self, request: OpenForward, targets: Targets, send: Callable[[ExecResult], None], sessions: Iterable[Streams]
@@ -80,7 +88,9 @@ class Forwarding(Streams):
         return connection
 
     async def _finish(self, steps: Generator[bool, None, T]) -> T:
-        """One at a time, so that a burst of connections starts only one helper process."""
+        """Run the steps to their end. Calls take turns, so that a burst of connections starts only one helper
+        process.
+        """
         async with self._preparing:
             try:
                 while True:

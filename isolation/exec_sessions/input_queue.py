@@ -1,4 +1,6 @@
-"""Puts the writes of a session in order. After a broken link, a client repeats its unanswered writes in any order."""
+"""Puts a client's writes to an exec session in order. After a broken link, a client repeats its unanswered writes in
+any order.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,7 @@ from mesos_actor.protocol.messages.exec_sessions import MAX_WRITES, WriteExec
 
 
 class InputQueue:
-    """The writes that are not answered yet."""
+    """A reorder buffer for a client's writes to an exec session that are not answered yet."""
 
     def __init__(self) -> None:
         self._written_bytes = 0

@@ -11,7 +11,9 @@ from mesos_actor.protocol.messages.exec_sessions import MAX_READS, ExecResult, R
 
 
 class OutputQueue:
-    """The reads that wait, and the answers that may have been lost. Together they are at most MAX_READS."""
+    """A queue of a client's waiting reads of an exec session's output, and of the answers that may have been lost.
+    Together they are at most MAX_READS.
+    """
 
     def __init__(self) -> None:
         self._confirmed_bytes = 0

@@ -49,12 +49,15 @@ from mesos_actor.protocol.senders import Sender, may_send
 WrapSession = Callable[[Command], Command]
 
 POLL_LEAST_S = 0.002
+"""The interval at which an attachment polls the output files right after input or output."""
 POLL_MOST_S = 0.1
-"""The interval between looks at the files, right after input or output, and when the task is silent."""
+"""The interval at which an attachment polls the output files while the task is silent."""
 
 
 class Attachment(Streams):
-    """Attaches, and answers `request`. Raises MesosActorError or OSError."""
+    """A session that attaches a client to the streams of a task's own command, and answers `request`. Raises
+    MesosActorError or OSError.
+    """
 
     def __init__(self, request: OpenAttachment, targets: Targets, send: Callable[[ExecResult], None]) -> None:
         super().__init__(request.session, request.launch.tenant, send)
@@ -119,15 +122,19 @@ class Attachment(Streams):
 
 
 MAX_ENGINE_THREADS = 4
+"""The most threads that send signals through Docker Engine."""
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (SpawnExec, OpenAttachment, OpenForward, EndAttachment, SendSignal, ReadExec, WriteExec, ControlExec, CloseExec),
     Sender.PORT,
 )
+"""The messages that this port accepts, and who may send each."""
 
 
 class ExecPort(BasePort):
-    """`has_cgroups`: every container has a cgroup, so a session that cannot enter it is refused.
-    `wrap_session` may change the command of a session of ssh or `exec`."""
+    """The port (I/O adapter) that runs an agent's exec sessions, attachments and port forwardings. `has_cgroups`: every
+    container has a cgroup, so a session that cannot enter it is refused. `wrap_session` may change the command of a
+    session of ssh or `exec`.
+    """
 
     def __init__(
         self,
@@ -206,7 +213,9 @@ class ExecPort(BasePort):
 
 @functools.cache
 def _engine_threads() -> concurrent.futures.Executor:
-    """Not the loop's default pool, which authenticates executors and must not wait behind a slow engine."""
+    """The thread pool for signals through Docker Engine. The loop's default pool authenticates executors, and must not
+    wait behind a slow engine.
+    """
     return concurrent.futures.ThreadPoolExecutor(MAX_ENGINE_THREADS, "engine-signal")
 
 

@@ -54,16 +54,19 @@ from mesos_actor.runtime.own_python import Invocation, own_python, with_packages
 BURST_BYTES = 1 << 20
 """The size of an output pipe whose client reads ahead."""
 MAX_WINDOW = 0xFFFF
+"""The most rows or columns of a terminal."""
 QUIET_S = 0.1
-"""After so long without output, the reads that may not wait get empty pieces."""
+"""The time without output after which the reads that may not wait get empty pieces."""
 MAX_WAITING_CALLS = 2_048
-"""While this many wait for a tenant's thread, it gets no new session. A session that ends adds up to four."""
+"""The number of calls waiting for a tenant's thread at which the tenant gets no new session. A session that ends adds
+up to four.
+"""
 T = TypeVar("T")
 
 
 @functools.lru_cache(maxsize=1)
 def _threads_of(loop: asyncio.AbstractEventLoop) -> Threads:
-    """Their threads end when they have no work."""
+    """Return the loop's thread pool for sessions' streams. Its threads end when they have no work."""
     return Threads(1, "streams", loop)
 
 
@@ -94,7 +97,9 @@ def resize(terminal: int, window: Window) -> None:
 
 
 class Streams(ABC):
-    """Serves the requests of the session `name`; `send` delivers the answers. Raises CommandError."""
+    """The standard streams of the exec session `name`, which serve a client's reads, writes and signals; `send`
+    delivers the answers. Raises CommandError.
+    """
 
     def __init__(self, name: str, tenant: str, send: Callable[[ExecResult], None]) -> None:
         self._name = name
@@ -286,22 +291,31 @@ class Streams(ABC):
 PROGRAM = (
     "import os; from mesos_actor.isolation.exec_sessions.{} import main; main(*map(int, sys.argv[1:])); os._exit(0)"
 )
-"""A supervisor has nothing to flush, and the interpreter's orderly end would cost each session milliseconds."""
+"""The Python code that runs a session's supervisor. A supervisor has nothing to flush, and the interpreter's orderly
+end would cost each session milliseconds.
+"""
 MAX_PACKET_BYTES = 16 << 10
+"""The largest packet that is read from a supervisor."""
 MAX_THREADS = 2_432
 """Limit on the threads of sessions. A thread outlasts its session while the user database does not answer."""
 THREAD_NAME = "exec-session"
+"""The name of a session's thread, by which those threads are counted."""
 EXIT_WAIT_MS = 200
+"""The length of one wait for the supervisor of a closed session to exit."""
 MAX_EXIT_WAITS = 50
-"""How often the supervisor of a closed session is made to continue, and its command is killed."""
+"""The most times that the supervisor of a closed session is made to continue, and its command is killed."""
 MAX_KEEPERS = 1_024
-"""Of one tenant: the supervisors that outlast their sessions, for the sake of detached processes."""
+"""The most supervisors of one tenant that may outlast their sessions to keep detached processes."""
 KEEPER_THREAD_NAME = "exec-keeper of {}"
+"""The name of a keeper's thread, with a place for its tenant."""
 KEEPER_WAIT_MS = 5_000
+"""The length of one wait for a keeper to exit."""
 LINGER_S = 2.0
 """How long the pipes may stay open after the command's exit, for a filter such as `tee`. Docker waits as long."""
 MAX_LATE_BYTES = 4 * BURST_BYTES
-"""Output after that time: more than the pipes hold, so that only a process that goes on writing is cut off."""
+"""The most output that is read after LINGER_S. It is more than the pipes hold, so that only a process that goes on
+writing is cut off.
+"""
 
 
 class _Supervision:
@@ -312,7 +326,7 @@ class _Supervision:
         """Once this is set, the supervisor may outlast the session."""
         self.memory_watch = SessionWatch()
         self.task_pid = 0
-        """Of the task's command; 0 in Docker Engine."""
+        """The pid of the task's command; 0 in Docker Engine."""
 
     def has_task_ended(self) -> bool:
         if not self.task_pid:
@@ -422,7 +436,9 @@ def _await_exit(pid: int, exited: int) -> None:
 
 
 class SessionProcess(Streams):
-    """Starts the session without blocking. Raises CommandError or OSError if threads or descriptors are exhausted."""
+    """An exec session that runs a command in a task's container. The constructor starts it without blocking. Raises
+    CommandError or OSError if threads or descriptors are exhausted.
+    """
 
     def __init__(self, spawn: SpawnExec, targets: Targets, send: Callable[[ExecResult], None]) -> None:
         def send_with_cause(result: ExecResult) -> None:
@@ -562,7 +578,9 @@ class SessionProcess(Streams):
         return self._next_notice(max_bytes)
 
     def _next_notice(self, max_bytes: int) -> tuple[bytes, bool]:
-        """A kill for memory ends the session or makes its shell print, so a look after each output is enough."""
+        """Return the next notice about an OOM kill. Such a kill ends the session or makes its shell print, so a check
+        after each output is enough.
+        """
         has_terminal = self._terminal >= 0
         if not self._unread_notice and (notice := self._supervision.memory_watch.take_notice()):
             line = f"\r\nmesos-actor: {notice}\r\n" if has_terminal else f"mesos-actor: {notice}\n"

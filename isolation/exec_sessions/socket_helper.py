@@ -13,8 +13,9 @@ import socket
 import sys
 
 NS_GET_USERNS = 0xB701
-"""ioctl_ns(2): opens the user namespace that owns a namespace."""
+"""The ioctl that opens the user namespace that owns a namespace; see ioctl_ns(2)."""
 PR_SET_DUMPABLE = 4
+"""The prctl(2) option that decides whether a process can be traced."""
 
 
 def main(family: int, count: int) -> None:

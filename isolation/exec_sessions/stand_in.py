@@ -1,4 +1,5 @@
-"""Serves a session that would ask a task's wrapper for a signal, although a shortcut has left that wrapper out.
+"""Replaces an exec session that would ask a task's wrapper to send a signal, if a shortcut has started the task without
+that wrapper.
 
 The session's own command cannot send the signal, because Landlock may keep it apart from the task.
 """
@@ -23,12 +24,14 @@ ASKS_FOR_SIGNAL = 3
 
 
 class StandIn(NamedTuple):
-    """What runs in place of a session's command, and the signal for the task's command that it may ask for."""
+    """A substitute for an exec session's command, and the signal for the task's command that the substitute may
+    request.
+    """
 
     argv: tuple[str, ...]
     signal: int
     to_session: bool
-    """The other processes in the Unix session of the task's command get it too."""
+    """Whether the other processes in the Unix session of the task's command get the signal too."""
 
 
 FindStandIn = Callable[[Command], StandIn | None]
@@ -56,7 +59,7 @@ def start_stand_in(
 
 
 def _send_signal(stand_in: StandIn, request: SpawnExec, targets: Targets) -> str:
-    """Returns the error, if any."""
+    """Signal the task's command. Returns the error, if any."""
     try:
         with targets.open(request.launch, request.pid) as target:
             if stand_in.to_session:

@@ -56,14 +56,23 @@ from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.isolation.spawn_errors import SpawnError, error_text, step
 
 PR_SET_CHILD_SUBREAPER = 36
+"""The prctl(2) option that makes a process the parent of its orphaned descendants."""
 MAX_ERROR_BYTES = 1_000
+"""The longest error text that is reported for a failed start."""
 REAP_INTERVAL_MS = 1_000
+"""The interval at which exited children are reaped."""
 CUT_SHORT = "the task has ended"
-"""Replaces the wait status if the session keeps what has detached, and the task's end has ended the command."""
+"""The text that replaces the wait status if the session keeps what has detached, and the task's end has ended the
+command.
+"""
 SAME_KILL_MS = 200
-"""The processes of a container are killed one after another, so the task may outlive the command by a moment."""
+"""How long after a killed command the task's end still counts as the cause. The processes of a container are killed one
+after another, so the task may outlive the command by a moment.
+"""
 NOT_EXECUTABLE = 126
+"""A shell's exit status for a program that cannot be executed."""
 NOT_FOUND = 127
+"""A shell's exit status for a program that does not exist."""
 
 
 def main(plan_file: int, task: int, agent: int) -> None:
@@ -266,7 +275,9 @@ def _wait(command: int, task: int, agent: int) -> int | None:
 
 
 def _kill_descendants() -> None:
-    """Orphans become children of this subreaper, so no descendant is left once it has no children."""
+    """Kill all descendants. Orphans become children of this subreaper, so no descendant is left once it has no
+    children.
+    """
     with contextlib.suppress(ChildProcessError):
         while True:
             kill_descendants(os.getpid())
@@ -276,7 +287,9 @@ def _kill_descendants() -> None:
 
 
 def _kill_orphans(container: int, session: int) -> None:
-    """Orphans in a pid namespace become children of its init. Only their session id tells them from the task's."""
+    """Kill the session's orphans in a pid namespace. They become children of its init, and only their session id
+    distinguishes them from the task's.
+    """
     for pid in descendants_of(container):
         if (stat := stat_of(pid)) is not None and stat.session == session:
             signal_if_same(pid, stat, signal.SIGKILL)

@@ -47,7 +47,7 @@ ENDED = "the task's command has ended"
 
 
 class Target(NamedTuple):
-    """The process of a container's command."""
+    """The process of a container's command, which an exec session joins."""
 
     pid: int
     pidfd: int
@@ -64,7 +64,9 @@ class Ids(NamedTuple):
 
 
 class Targets:
-    """The containers of one agent. `has_cgroups`: every container has a cgroup, so a process outside it is refused."""
+    """Finds the processes, users and networks of one agent's containers, for exec sessions and probes. `has_cgroups`:
+    every container has a cgroup, so a process outside it is refused.
+    """
 
     def __init__(self, work_dir: Path, has_cgroups: bool) -> None:
         self._work_dir = work_dir.absolute()

@@ -1,4 +1,4 @@
-"""A task's network as probes and forwarded connections see it: its addresses, its listeners, and sockets in it.
+"""Access to a task's network for probes and forwarded connections: its addresses, its listeners, and sockets in it.
 
 A socket stays in the namespace in which it was created. A privileged agent enters the namespace for that one call. Any
 other agent must first enter the task's user namespace, which a process with threads cannot do, so a helper process
@@ -31,13 +31,19 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.runtime.own_python import own_python
 
 LOOPBACK = "127.0.0.1"
+"""The IPv4 loopback address."""
 LOOPBACK_IPV6 = "::1"
+"""The IPv6 loopback address."""
 BATCH_SOCKETS = 32
+"""The number of sockets that one helper process creates."""
 MAX_LISTENERS = 2_000
+"""The most lines that are read of the kernel's table of sockets."""
 OWN_NAMESPACE = Path("/proc/thread-self/ns/net")
+"""The path of the calling thread's network namespace."""
 HELPER = Path(__file__).with_name("socket_helper.py")
+"""The script that creates sockets in a task's network namespace."""
 IP_BIND_ADDRESS_NO_PORT = 24
-"""ip(7): `bind` leaves the choice of the port to `connect`."""
+"""The socket option with which `bind` leaves the choice of the port to `connect`; see ip(7)."""
 _LISTEN_STATE = "0A"
 _STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 
@@ -57,7 +63,9 @@ class TaskNetwork:
 
     @functools.cached_property
     def is_on_host(self) -> bool:
-        """The agent may have given the task another network than the one that it asked for."""
+        """Whether the task uses the host's network. The agent may have given the task another network than the one that
+        it asked for.
+        """
         with _unavailable("look"):
             return self._launch.command.is_on_host_network and not self._targets.has_joined_network(self._launch)
 
@@ -146,7 +154,7 @@ def _resolve(host: str) -> Generator[bool, None, str]:
 
 @functools.lru_cache(maxsize=1)
 def _start_lookup(host: str) -> Future[str]:
-    """All tasks ask for the agent's name, so those that ask at once share one thread."""
+    """Begin to resolve a host name. All tasks ask for the agent's name, so those that ask at once share one thread."""
 
     def look_up() -> str:
         try:
@@ -162,7 +170,9 @@ def _start_lookup(host: str) -> Future[str]:
 
 
 def _read_listeners(table: Path, port: int) -> Iterator[str]:
-    """The kernel lists the listening sockets first, and prints an address as 32-bit words in its own byte order."""
+    """Read the addresses that listen at a port. The kernel lists the listening sockets first, and prints an address as
+    32-bit words in its own byte order.
+    """
     with table.open() as lines:
         for line in islice(lines, 1, MAX_LISTENERS):
             _, local, _, state, *_ = line.split()
@@ -176,8 +186,9 @@ def _read_listeners(table: Path, port: int) -> Iterator[str]:
 
 
 def _create_as(ids: Ids, family: int) -> socket.socket:
-    """Firewalls and ident servers go by the file system ids of the thread that created a socket. So the host's services
-    do not take this one for root's."""
+    """Create a socket as the given user. Firewalls and ident servers go by the file system ids of the thread that
+    created a socket. So the host's services do not take this one for root's.
+    """
     libc = ctypes.CDLL(None)
     own_group_id = libc.setfsgid(ids.group_id)
     own_user_id = libc.setfsuid(ids.user_id)

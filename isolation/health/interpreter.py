@@ -1,4 +1,4 @@
-"""Notices that the agent's helper processes no longer start, as when an upgrade of the system has replaced Python."""
+"""Detects that the agent's helper processes no longer start, as when an upgrade of the system has replaced Python."""
 
 from __future__ import annotations
 
@@ -14,12 +14,17 @@ from mesos_actor.protocol.messages.health import PYTHON
 from mesos_actor.runtime.own_python import own_python
 
 TIMEOUT_S = 60
+"""The timeout of the trial process."""
 _PROGRAM = "import os, sys; os.stat(sys.argv[1]); sys.path += sys.argv[2:]; import ctypes, msgspec, socket"
-"""Needs what the helpers need: our own files, and modules that were compiled for this version of Python."""
+"""The trial program. It needs what the helpers need: our own files, and modules that were compiled for this version of
+Python.
+"""
 
 
 class InterpreterCheck:
-    """A built-in check. It starts a process only after the installation has changed, until such a process succeeds."""
+    """A built-in health check of whether the agent can still start Python processes. It starts a process only after the
+    installation has changed, until such a process succeeds.
+    """
 
     def __init__(self, python: str = sys.executable) -> None:
         self._python = python

@@ -1,4 +1,4 @@
-"""The port `health`: repeats the checks of the host, and tells the agent what they find.
+"""The port `health`: repeats the health checks of the host, and reports their results to the agent.
 
 The port does no I/O itself, so the simulator runs it too. Every check runs apart from the loop and from the other
 checks, and none begins before its last run has ended. So a check that hangs costs one thread, however long it hangs.
@@ -24,16 +24,20 @@ from mesos_actor.protocol.senders import Sender, may_send
 T = TypeVar("T")
 
 ACCEPTS: Mapping[type[Message], Sender] = {CheckHost: Sender.PORT, CountGpus: Sender.PORT}
+"""The messages that this port accepts, and who may send each."""
 AGENT = local("agent")
+"""The address of the agent in this process."""
 BUILT_IN_INTERVAL_US = 15_000_000
+"""The interval between runs of the built-in checks, and between counts of the GPUs."""
 NOT_CHECKED_YET = ReportCondition(UNCHECKED, "the health check runs for the first time", blocks_launches=True)
+"""The condition that blocks launches until the operator's health check has run once."""
 
 Check = Callable[[], ReportCondition]
 """A built-in check. It may block, and never raises."""
 
 
 class Program(Protocol):
-    """The operator's health check."""
+    """The interface of the operator's program that checks a host's health."""
 
     def begin(self, then: Callable[[str], None]) -> None:
         """Start a run. Once it has ended, `then` is called on the loop with what is wrong; empty if nothing is."""
@@ -43,14 +47,16 @@ class Program(Protocol):
 
 
 class Background(Protocol):
-    """Runs what may block."""
+    """The interface of a function that runs blocking work off the event loop."""
 
     def __call__(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
         """Call `work` apart from the loop, and `then` with its result on the loop."""
 
 
 class HealthCheck(msgspec.Struct, frozen=True):
-    """The operator's program, with the settings of the same names."""
+    """The operator's health check of a host: its program, and its settings under their names in the agent's
+    settings.
+    """
 
     program: Program
     interval_ms: int
@@ -58,15 +64,19 @@ class HealthCheck(msgspec.Struct, frozen=True):
 
 
 class Meter(msgspec.Struct, frozen=True):
-    """A regular measurement for the agent. `measure` may block, and never raises."""
+    """A measurement of the host that is taken periodically and sent to the agent. `measure` may block, and never
+    raises.
+    """
 
     measure: Callable[[], Message]
     interval_us: int
 
 
 class HealthPort:
-    """Runs `meters`, `health_check`, `checks` and `count_gpus`. The last two run once in the constructor, which may
-    block, so that the agent knows their results before it registers."""
+    """The port (I/O adapter) that periodically checks and measures an agent's host. It runs `meters`, `health_check`,
+    `checks` and `count_gpus`. The last two run once in the constructor, which may block, so that the agent knows their
+    results before it registers.
+    """
 
     def __init__(
         self,

@@ -16,11 +16,13 @@ from typing import TypeVar
 T = TypeVar("T")
 
 TAIL_BYTES = 4_096
-"""How much of the end of the output is kept."""
+"""The most bytes that are kept from the end of the health check's output."""
 MAX_LINE_CHARS = 240
+"""The most characters of the health check's output that are reported."""
 POLL_S = 0.1
+"""The interval at which the health check is polled for its exit."""
 PIPE_BYTES = 1 << 20
-"""The most that a pipe holds (pipe(7))."""
+"""The most bytes that a pipe holds (pipe(7))."""
 # The thread that starts a process waits for its `exec`, in some releases of Python with the interpreter's lock held.
 # So a shell opens the program, which may lie on a file system that hangs.
 _EXEC = ("/bin/sh", "-c", 'exec "$0"')
@@ -40,7 +42,9 @@ def on_daemon_thread(work: Callable[[], T], then: Callable[[T], None]) -> None:
 
 
 class HealthProgram:
-    """The program at `path`. It gets no arguments and no input, and runs with the agent's user and variables."""
+    """Runs the operator's health check program at `path`. It gets no arguments and no input, and runs with the agent's
+    user and variables.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -1,4 +1,5 @@
-"""Everything outside the work directory that a launch needs: accounts, homes, and the paths that a job names.
+"""Access, through helper processes, to what a launch needs outside the work directory: accounts, homes, and the paths
+that a job names.
 
 A network file system or a name service can stop answering for any time, and NFS with root squash refuses root. So the
 agent's loop and the launcher never touch either. A **helper** does: a small process with the ids of the task's user,

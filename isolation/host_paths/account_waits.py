@@ -1,4 +1,5 @@
-"""Holds launches until their Unix user is looked up, and the home of a team's task is there.
+"""Holds launches back until their Unix user is looked up and, for a team's task, the user's home directory is
+available.
 
 Launches of one user share one lookup, on a thread of its own. The answer serves further launches for MAX_AGE_S. What
 happens next depends on the home's state (home_states.py):
@@ -33,12 +34,16 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.ports import Outlet
 
 MAX_MISSING_S = 30.0
+"""How long a home may be missing before launches go on without it."""
 MAX_UNMOUNTED_S = 300.0
+"""How long a launch waits for an unmounted home before it is given back."""
 MAX_AWAY_S = 3_600.0
+"""How long a home may be unmounted before it counts as missing."""
 LOOK_AGAIN_S = 1.0
+"""The interval between checks of a home for which launches wait."""
 
 Outcome = HomeState | IsolatorError
-"""The state is PRESENT if the launch's home does not matter."""
+"""The outcome of a wait: the home's state, or an error. The state is PRESENT if the launch's home does not matter."""
 
 
 class _Question(NamedTuple):
@@ -87,7 +92,9 @@ def _way_out(user: str) -> str:
 
 
 class AccountWaits:
-    """The launches of one agent that wait for an account or a home. Use it on the loop, which it never blocks."""
+    """Holds back the launches of one agent that wait for a Unix account or a home directory. Use it on the loop, which
+    it never blocks.
+    """
 
     def __init__(self, work_dir: Path, outlet: Outlet) -> None:
         self._known_homes = work_dir / "known_homes"
@@ -176,7 +183,7 @@ class AccountWaits:
             self._threads.run(work, partial(self._on_answer, question, lookup), repr(question))
 
     def _look(self, question: _Question, lookup: _Lookup, cancelled: threading.Event) -> Outcome:
-        """Runs on a thread."""
+        """Look up the account and its home. Runs on a thread."""
         try:
             with cancelled_by(cancelled):
                 if lookup.state not in (HomeState.MISSING, HomeState.UNMOUNTED):

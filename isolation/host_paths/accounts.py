@@ -1,4 +1,4 @@
-"""Looks up Unix users in a helper, and remembers the last answer for each. Thread-safe."""
+"""Looks up Unix users in a helper process, and caches the last answer for each. Thread-safe."""
 
 from __future__ import annotations
 
@@ -16,20 +16,21 @@ from mesos_actor.isolation.host_paths.rights import Reader
 from mesos_actor.protocol.errors import MesosActorError
 
 MAX_AGE_S = 10.0
-"""An older answer is not used for a launch, so a change of an account applies within this time."""
+"""The oldest cached answer that a launch uses, so a change of an account applies within this time."""
 PATIENCE_S = 2.0
 """How long a running task's exec session or check waits for a newer answer than the last one."""
 MAX_WAIT_S = 60.0
-"""How long they wait for the first answer since the agent's start."""
+"""How long an exec session or check waits for the first answer since the agent's start."""
 MAX_ACCOUNTS = 10_000
+"""The most accounts that are cached; the oldest is dropped."""
 
 
 class AccountError(MesosActorError):
-    """A command cannot run as this user. The text names the user and the fix."""
+    """The error raised when a command cannot run as the requested Unix user. The text names the user and the fix."""
 
 
 class Owner(NamedTuple):
-    """The user that a task runs as, if different from the agent's."""
+    """The Unix account that a task runs as, if different from the agent's."""
 
     name: str
     user_id: int
@@ -48,7 +49,7 @@ class _Answer(NamedTuple):
 
 
 _answers: dict[str, _Answer] = {}
-"""By the name or number that was asked for, the oldest first."""
+"""The cached answers, by the name or number that was asked for, the oldest first."""
 _lock = threading.Lock()
 
 

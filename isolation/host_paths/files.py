@@ -1,4 +1,6 @@
-"""Reads files of the host through a helper. The agent never holds their descriptors: even closing one can hang."""
+"""Reads files of the host through a helper process. The agent never holds their descriptors: even closing one
+can hang.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +14,7 @@ from mesos_actor.isolation.host_paths.processes import Helper, helper_of
 from mesos_actor.isolation.host_paths.rights import ReadRules
 
 MAX_READ_BYTES = 1 << 20
+"""The most bytes that one call reads from a helper."""
 _BUFFER_BYTES = 64 << 10
 
 
@@ -55,8 +58,9 @@ class _RawFile(io.RawIOBase):
 
 
 class HostFile(io.BufferedReader):
-    """The regular file at the host's absolute `path`, as far as `rules` let a launch read it. Opening and reading
-    block until they are cancelled (`processes.cancelled_by`), and raise OSError."""
+    """A regular file at the host's absolute `path`, read through a helper process as far as `rules` allow. Opening and
+    reading block until they are cancelled (`processes.cancelled_by`), and raise OSError.
+    """
 
     def __init__(self, path: str, rules: ReadRules) -> None:
         raw = _RawFile(path, rules)

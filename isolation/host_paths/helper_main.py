@@ -1,4 +1,5 @@
-"""The program of a helper, and its frames. Standard library only, so that a helper starts quickly.
+"""The program of the helper process that accesses the host's accounts and files for the agent, and its wire format.
+Standard library only, so that a helper starts quickly.
 
 Standard input is a socket to the agent. A frame is two lengths, a JSON value and bytes. A request is the name of a
 method of `Calls` with its arguments. The reply has `result`, or the `errno` and `text` of an OSError.
@@ -26,6 +27,7 @@ from mesos_actor.isolation.host_paths.rights import Hidden, Reader, ReadRules, r
 from mesos_actor.isolation.inside import real_path
 
 MAX_FRAME_BYTES = 16 << 20
+"""The largest frame between the agent and a helper."""
 _LENGTHS = struct.Struct("II")
 _MAX_SHEBANG_BYTES = 256
 
@@ -56,7 +58,9 @@ def read_frame(receive: Callable[[int], bytes]) -> tuple[Any, bytes]:
 
 
 class Calls:
-    """What a helper does for the agent. Each method may block for any time, and raises OSError."""
+    """The operations on the host's accounts and files that a helper process performs for the agent. Each method may
+    block for any time, and raises OSError.
+    """
 
     def __init__(self, reader: Reader | None) -> None:
         self._reader = reader
@@ -117,7 +121,7 @@ class Calls:
 
 
 def _exit_with_agent() -> None:
-    """Runs on a thread of its own, because the main thread may hang."""
+    """End the helper when the agent goes. Runs on a thread of its own, because the main thread may hang."""
     agent = select.poll()
     agent.register(0, select.POLLRDHUP)
     agent.poll()

@@ -1,4 +1,5 @@
-"""Tells a home that is not mounted from a user who has none. Runs in a helper. Standard library only.
+"""Finds the state of a user's home directory, and so distinguishes a home that is not mounted from a user who has none.
+Runs in a helper. Standard library only.
 
 The first rule that applies decides:
 
@@ -22,13 +23,15 @@ from mesos_actor.isolation.host_paths.rights import NOBODY
 from mesos_actor.isolation.mount_table import LOCAL_KINDS, Mount, read_mounts, unescape
 
 NO_HOME = "/nonexistent"
-"""Debian Policy 9.2.3: the home of a user that has none."""
+"""The home of a user that has none (Debian Policy 9.2.3)."""
 FIRST_PERSON_ID = 1_000
-"""UID_MIN of login.defs(5)."""
+"""The lowest user id of a person's account: UID_MIN of login.defs(5)."""
 _DEFAULT_PARENT = Path("/home")
 
 
 class HomeState(enum.StrEnum):
+    """The state of a user's home directory on this host: present, unmounted, missing, or none at all."""
+
     PRESENT = "present"
     NONE = "none"
     """The user has no home, so the agent provides one."""

@@ -1,4 +1,6 @@
-"""The names of files' owners, for listings. A name service that does not answer costs only the names."""
+"""Looks up the names of files' owners for directory listings. If the name service does not answer, only the names are
+missing.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +13,12 @@ import time
 from collections.abc import Callable, Sequence
 
 MAX_AGE_S = 60
+"""The longest time that a name is cached."""
 PATIENCE_S = 1.0
+"""How long a listing waits for the name service at each step."""
 
 _asking = threading.Lock()
-"""Held by the one thread that asks the name service. These two lookups release CPython's global lock."""
+"""The lock of the one thread that queries the name service. These two lookups release CPython's global lock."""
 _is_overdue = threading.Event()
 
 

@@ -1,4 +1,5 @@
-"""Starts helpers (helper_main.py) and calls them. Everything here blocks, so call it only on a thread.
+"""Starts the helper processes that access the host's accounts and files (helper_main.py), and calls them. Everything
+here blocks, so call it only on a thread.
 
 A thread could not do a helper's work. It cannot be ended while it hangs, and CPython holds its global lock during some
 lookups of groups, which would stop the agent's loop too.
@@ -24,6 +25,7 @@ from mesos_actor.runtime.own_python import own_python, with_packages
 IDLE_S = 2.0
 """How long an unused helper is kept. Starting one takes longer than a short task."""
 MAX_IDLE = 8
+"""The most unused helpers that are kept."""
 _POLL_S = 0.1
 
 _CANCELLED: ContextVar[threading.Event | None] = ContextVar("cancelled", default=None)
@@ -127,7 +129,7 @@ class _IdleHelpers:
         return None
 
     def keep(self, helper: Helper) -> bool:
-        """Returns False if there is no space."""
+        """Keep a helper for later use. Returns False if MAX_IDLE are kept already."""
         with self._lock:
             if len(self._helpers) >= MAX_IDLE:
                 return False

@@ -1,4 +1,4 @@
-"""Which files of the host a launch may read. Standard library only: a helper imports this."""
+"""The rules that decide which files of the host a launch may read. Standard library only: a helper imports this."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from typing import NamedTuple
 from mesos_actor.isolation.inside import closed_after, open_through
 
 NOBODY = 65_534
+"""The id of the group `nobody`, for a reader that has no group."""
 
 MEMORY_DIRECTORY = "/dev/shm"
 """A file system in memory, which holds the tasks' secrets."""
@@ -67,7 +68,7 @@ class Hidden(NamedTuple):
 
     @classmethod
     def of(cls, path: Path) -> Hidden:
-        """Raises OSError."""
+        """Identify the directory at `path`. Raises OSError."""
         found = path.stat()
         return cls(os.path.realpath(path), found.st_dev, found.st_ino)
 
@@ -77,10 +78,10 @@ class Hidden(NamedTuple):
 
 
 class ReadRules(NamedTuple):
-    """What one launch may read. The default allows all that the agent may read."""
+    """The rules for which files of the host one launch may read. The default allows all that the agent may read."""
 
     reader: Reader | None = None
-    """None: the agent's own user."""
+    """The user whose permissions apply; None: the agent's own user."""
     hidden: tuple[Hidden, ...] | None = None
     """Set for a private launch: the key directory and the work directory."""
     shared_roots: tuple[str, ...] | None = None
@@ -103,8 +104,9 @@ class ReadRules(NamedTuple):
         return file
 
     def _find(self, path: str) -> int:
-        """Return an O_PATH descriptor. Raises PermissionError if the way leads through a directory that is closed to
-        the launch, whatever that directory holds."""
+        """Return an O_PATH descriptor. Raises PermissionError if the path leads through a directory that is closed to
+        the launch, whatever that directory holds.
+        """
         if self.hidden is None:
             return os.open(path, os.O_PATH | os.O_CLOEXEC)
 
@@ -140,6 +142,7 @@ class ReadRules(NamedTuple):
 
 
 AGENTS_RULES = ReadRules()
+"""The rules that allow all that the agent itself may read."""
 
 
 def read_if_regular(handle: int) -> BufferedReader | None:

@@ -1,4 +1,4 @@
-"""Finds the path on which a start hangs, and tells the agent.
+"""Finds the host path on which a container's start hangs, and reports that path to the agent.
 
 A start can hang in a helper, in the launcher's child, in a reused container or in Docker Engine. None of them is asked,
 so an ordinary start costs nothing. Once a start has taken SLOW_S, a **probe** touches each path that the launch names,
@@ -29,14 +29,19 @@ from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
 
 SLOW_S = 3.0
+"""The time after which a start counts as slow, and its paths are probed."""
 SILENT_S = 2.0
-"""A path that has not answered a probe for this long is reported."""
+"""How long a path may leave a probe unanswered before it is reported."""
 UNEXPLAINED_S = 60.0
-"""A process that has not executed its command for this long is reported even if all its paths answer."""
+"""How long a process may take to execute its command before it is reported, even if all its paths answer."""
 INTERVAL_S = 1.0
+"""The interval between checks for slow starts."""
 MAX_PROBES_PER_TENANT = 16
+"""The most probes that run for one tenant."""
 MAX_PATHS = 256
+"""The most paths of one launch that are probed."""
 MAX_REPORTED = 1_000
+"""The most slow starts in one report."""
 
 
 def paths_of_launch(launch: LaunchContainer) -> Iterator[str]:
@@ -137,9 +142,10 @@ class _Start(Struct):
 
 
 class SlowStarts:
-    """Watches the starts of the containerizer `source`. `launch_of` returns the launch of a container that is still
-    starting, else None. `known_cause` says what a launch waits for, if that needs no probe. `fetch_of`
-    tells how the fetch stands for which a launch waits."""
+    """Detects slow container starts of the containerizer `source`, and reports their causes. `launch_of` returns the
+    launch of a container that is still starting, else None. `known_cause` says what a launch waits for, if that needs
+    no probe. `fetch_of` returns the progress of the fetch for which a launch waits.
+    """
 
     def __init__(
         self,

@@ -30,13 +30,13 @@ MAX_CUT_BLOCKS = 40
 
 _CHUNK_BYTES = 1 << 16
 _PIECE_BYTES = 1 << 18
-"""Inflated and hashed at once, since an archive's reader asks for many small parts."""
+"""The amount that is decompressed and hashed at once, since an archive's reader asks for many small parts."""
 IsalError = cast("type[Exception]", igzip_lib.IsalError)  # isal's stubs declare an instance
 _GZIP = b"\x1f\x8b"
 _ZSTD = b"\x28\xb5\x2f\xfd"
 _XZ = b"\xfd7zXZ\0"
 _BZIP2 = b"1AY&SY"
-"""After `BZh` and a digit."""
+"""The magic bytes of bzip2 that follow `BZh` and a digit."""
 MAGIC_BYTES = 10
 """Leading bytes needed to detect the compression format."""
 
@@ -62,7 +62,7 @@ def checked_digest(digest: str, what: str) -> str:
 
 
 class UnpackLimits(msgspec.Struct, frozen=True):
-    """Limits for one layer. A layer that exceeds any of them is rejected."""
+    """The limits for unpacking one layer of an image. A layer that exceeds any of them is rejected."""
 
     max_bytes: int = 16 << 30
     """Unpacked size (pipeline/fetch.py has the same limit for a sandbox)."""
@@ -76,7 +76,7 @@ class UnpackLimits(msgspec.Struct, frozen=True):
 
 
 class Blob:
-    """A stream that is verified against `digest` (unless empty) and `size_bytes` (unless -1)."""
+    """A stream of image data that is verified against `digest` (unless empty) and `size_bytes` (unless -1)."""
 
     def __init__(self, source: ByteSource, what: str, digest: str = "", size_bytes: int = -1) -> None:
         self._source = source
@@ -102,7 +102,7 @@ class Blob:
         return self._read(wanted)
 
     def readinto(self, buffer: memoryview) -> int:
-        """As for a file. isal reads in this way."""
+        """Read into `buffer`, as a file does. isal reads in this way."""
         data = self.read(len(buffer))
         buffer[: len(data)] = data
         return len(data)
@@ -159,7 +159,9 @@ class _Streams:
 
 
 class Layer:
-    """Decompresses a layer while reading. Detects gzip, zstd, xz, bzip2 or plain by magic bytes, as Docker does."""
+    """A stream that decompresses an image's layer while it is read. Detects gzip, zstd, xz, bzip2 or plain by magic
+    bytes, as Docker does.
+    """
 
     def __init__(self, blob: Blob, what: str, diff_id: str, limits: UnpackLimits) -> None:
         self._blob = blob

@@ -20,7 +20,7 @@ _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class NotADirectory(Exception):
-    """A path component exists but is not a directory. `is_link` is true for a symlink."""
+    """The error raised when a path component exists but is not a directory. `is_link` is true for a symlink."""
 
     def __init__(self, parts: Parts, is_link: bool) -> None:
         super().__init__("/".join(parts))
@@ -28,7 +28,7 @@ class NotADirectory(Exception):
 
 
 class Tree:
-    """An open directory tree, which stays valid if `path` is renamed. Use as a context manager."""
+    """An open directory tree of untrusted files, which stays valid if `path` is renamed. Use as a context manager."""
 
     def __init__(self, path: str) -> None:
         self.root = os.open(path, _DIRECTORY)

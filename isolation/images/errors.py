@@ -7,12 +7,15 @@ import errno
 from mesos_actor.protocol.errors import InvalidInput
 
 FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
+"""The error numbers that mean that a disk or a quota is full."""
 LAYER_BOUND = "the bound for one layer"
-"""Ends the message about a layer that is too large."""
+"""The words that end the message about a layer that is too large."""
 
 
 class ImageError(InvalidInput):
-    """An image cannot be used. The message gives the image, the affected part and the reason."""
+    """The error raised when a container image cannot be used. The message gives the image, the affected part and the
+    reason.
+    """
 
     def __init__(self, text: str, full: bool = False) -> None:
         super().__init__(text)
@@ -21,11 +24,13 @@ class ImageError(InvalidInput):
 
 
 class ImageTooLarge(ImageError):
-    """The image exceeds a bound of this agent, so another pull would fail too."""
+    """The error raised when an image exceeds a bound of this agent, so that another pull would fail too."""
 
 
 class ImageDenied(ImageError):
-    """The registry has answered with 401, 403 or 404. Many registries do not tell a missing image from a closed one."""
+    """The error raised when an image registry answers with 401, 403 or 404. Many registries do not distinguish a
+    missing image from a private one.
+    """
 
     def __init__(self, text: str, status: int) -> None:
         super().__init__(text)

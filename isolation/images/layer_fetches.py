@@ -1,4 +1,5 @@
-"""Fetches and unpacks the layers that a store lacks: several at a time, and each once for all pulls that need it.
+"""Fetches and unpacks the layers that an image store lacks: several at a time, and each once for all pulls that need
+it.
 
 Only pulls from one **origin**, a registry or a path, wait for each other. An origin can hang for any time, which must
 not hold up the images of another.
@@ -30,7 +31,7 @@ class _Claim:
 
 
 class Claims:
-    """The layers of one store that are being fetched. Thread-safe."""
+    """Tracks which pull is fetching which layer of one image store. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -47,7 +48,7 @@ class Claims:
 
 
 class Destination(NamedTuple):
-    """What a pull needs of its store."""
+    """The interface of the image store into which a pull puts its layers."""
 
     claims: Claims
     has_layer: Callable[[str], bool]
@@ -71,7 +72,9 @@ class _Counted:
 
 
 class LayerFetches:
-    """The layers of one pull. Use it within `FetchContext.fetching`, which gives the `progress`."""
+    """Fetches and unpacks the missing layers of one image pull. Use it within `FetchContext.fetching`, which gives the
+    `progress`.
+    """
 
     def __init__(
         self, source: ImageSource, origin: str, destination: Destination, progress: Progress, at_a_time: int

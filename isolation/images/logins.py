@@ -1,4 +1,5 @@
-"""Finds the login for a pull: in the launch's secret, or else in the agent's file. No error shows a password.
+"""Finds the registry login for an image pull: in the launch's secret, or else in the agent's file. No error shows a
+password.
 
 Source: containers-auth.json(5), the format that `docker login` and `podman login` write.
 """
@@ -18,7 +19,9 @@ from mesos_actor.protocol.validation.image_reference import DEFAULT_REGISTRY, pa
 
 
 class Login(msgspec.Struct, frozen=True):
-    """A user of a registry. `secret` names the secret that it is from; empty: it is the agent's, for all tasks."""
+    """The credentials of a user of an image registry. `secret` names the secret that it is from; empty: it is the
+    agent's, for all tasks.
+    """
 
     user: str
     password: str

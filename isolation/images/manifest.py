@@ -1,4 +1,5 @@
-"""Parses image manifests, indexes and configurations, selects this host's, and decides how a command runs in it.
+"""Parses image manifests, indexes and configurations, selects the image for this host's platform, and decides how a
+command runs in that image.
 
 An index has an image for each platform. An architecture's *variants* are levels that include those before them:
 `amd64/v3` is x86-64-v3 and needs AVX2, `arm/v7` needs a processor of ARMv7 or newer. Source: OCI image-spec
@@ -35,20 +36,32 @@ from mesos_actor.protocol.validation.mounts import MAX_DATA_PATH_CHARS, MAX_DATA
 MAX_JSON_BYTES = 4 << 20
 """Maximum size of a manifest, index or configuration (registries accept manifests up to 4 MiB)."""
 MAX_JSON_COMMAS = 100_000
-"""Bounds the values of such a document, because no other thread of the agent runs while it is decoded."""
+"""The most commas, and so values, in a manifest, index or configuration. No other thread of the agent runs while one is
+decoded.
+"""
 MAX_LAYERS = 127
 """Maximum layers per image, as in Docker. overlayfs allows 500."""
 MAX_INDEX_DEPTH = 4
+"""The limit on image indexes that are nested inside each other."""
 MAX_INDEX_ENTRIES = 10_000
+"""The most entries of an image index."""
 MAX_ENV = 10_000
+"""The most items in a list of an image's configuration, such as its environment."""
 
 OCI_INDEX = "application/vnd.oci.image.index.v1+json"
+"""The media type of an OCI image index."""
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
+"""The media type of an OCI image manifest."""
 DOCKER_LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
+"""The media type of Docker's manifest list."""
 DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
+"""The media type of Docker's image manifest."""
 INDEXES = (OCI_INDEX, DOCKER_LIST)
+"""The media types of documents that list an image for each platform."""
 MANIFESTS = (OCI_MANIFEST, DOCKER_MANIFEST)
+"""The media types of documents that describe one image."""
 REF_NAME = "org.opencontainers.image.ref.name"
+"""The OCI annotation that names an image in a layout."""
 FULL_NAME = "io.containerd.image.name"
 """The annotation in which containerd and Docker store the full image name; `REF_NAME` then holds only the tag."""
 
@@ -56,13 +69,15 @@ T = TypeVar("T")
 
 
 class Platform(msgspec.Struct, frozen=True):
+    """The platform for which an image is built: architecture, operating system and variant."""
+
     architecture: str = ""
     os: str = ""
     variant: str = ""
 
 
 class Descriptor(msgspec.Struct, frozen=True, rename="camel"):
-    """A reference to a blob: its media type, digest and size in bytes."""
+    """An OCI descriptor, which refers to a blob of an image by its media type, digest and size in bytes."""
 
     digest: str
     size: int
@@ -88,6 +103,8 @@ class _Document(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Manifest(msgspec.Struct, frozen=True):
+    """An image's manifest: the descriptors of its configuration and its layers."""
+
     config: Descriptor
     layers: tuple[Descriptor, ...]
 
@@ -102,7 +119,9 @@ class Healthcheck(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class ImageConfig(msgspec.Struct, frozen=True):
-    """An image's runtime defaults. None and empty are equivalent, as in Docker."""
+    """An image's configuration, with its defaults for running a container. None and empty are equivalent, as
+    in Docker.
+    """
 
     entrypoint: tuple[str, ...] = ()
     cmd: tuple[str, ...] = ()
@@ -192,7 +211,7 @@ def _checked(descriptor: Descriptor, what: str) -> Descriptor:
 
 
 def parse_config(data: bytes, what: str) -> ImageConfig:
-    """Raises ImageError for a configuration that does not describe a Linux image."""
+    """Parse an image's configuration. Raises ImageError for a configuration that does not describe a Linux image."""
     config = decoded(data, _Config, what)
     if config.os not in ("", "linux"):
         raise ImageError(f"{what}: the image is for {config.os!r}, not for linux")
@@ -294,11 +313,11 @@ def _text(named: Platform) -> str:
 
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""Docker's default, for images that set no PATH."""
+"""The PATH for images that set none, as in Docker."""
 
 
 class ImageRun(msgspec.Struct, frozen=True):
-    """The command to execute in the image's root."""
+    """The command to execute in an image, merged from the task's command and the image's defaults."""
 
     argv: tuple[str, ...]
     env: dict[str, str]
@@ -348,7 +367,9 @@ def run_in_image(command: Command, image: ImageConfig) -> ImageRun:
 DOCKER_CHECK_MS = 30_000
 """Docker's default for a HEALTHCHECK's interval and timeout."""
 DOCKER_RETRIES = 3
+"""Docker's default for the failures in a row after which a HEALTHCHECK has failed."""
 FIRST_PROBE_MS = 1_000
+"""The delay before the first probe of an image's HEALTHCHECK."""
 
 
 def check_of(image: ImageConfig) -> Check | None:

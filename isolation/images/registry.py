@@ -68,24 +68,28 @@ from mesos_actor.protocol.validation.image_reference import (
 )
 
 DOCKER_HUB = "registry-1.docker.io"
+"""The host that serves Docker Hub's registry API."""
 CONNECT_TIMEOUT_S = 10.0
+"""The timeout for connecting to a registry during a pull."""
 LOOKUP_TIMEOUT_S = 10.0
+"""The timeout for all HTTP requests of one image lookup together."""
 LOOKUP_CONNECT_TIMEOUT_S = 3.0
-"""Somebody waits for a lookup, and can do without it."""
+"""The timeout for connecting to a registry during a lookup. Somebody waits for a lookup, and can do without it."""
 MAX_TOKEN_BYTES = 1 << 20
+"""The largest response with a bearer token that is accepted."""
 LOOPBACK = ("localhost", "127.0.0.1", "[::1]")
 """Hosts that need no TLS, as in Docker."""
 
 _PARAMETER = re.compile(r'\b(\w+)=(?:"([^"]*)"|([^\s,"]+))').finditer
 _NO_TLS = re.compile("WRONG_VERSION_NUMBER|record layer failure").search
-"""What OpenSSL says to an answer in plain HTTP."""
+"""A pattern for OpenSSL's errors about an answer in plain HTTP."""
 _ACCEPT = ", ".join((*MANIFESTS, *INDEXES))
 
 T = TypeVar("T")
 
 
 class RegistryOptions(msgspec.Struct, frozen=True):
-    """Connection options for registries."""
+    """The options for connecting to image registries."""
 
     insecure: tuple[str, ...] = ()
     """HOST or HOST:PORT of registries that may answer without TLS."""
@@ -94,7 +98,7 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     mirrors: Mapping[str, str] = {}
     """For a registry, the HOST[:PORT][/PATH] that is asked first."""
     timeout_s: float = math.inf
-    """For all requests together. Only a lookup has such a limit."""
+    """The timeout for all HTTP requests together. Only a lookup has such a limit."""
     closed_subnet: str = ""
     """The pull may not use an address of this subnet."""
     avoids_loopback: bool = False
@@ -120,8 +124,9 @@ class _Problems(msgspec.Struct, frozen=True):
 
 
 class RegistrySource:
-    """One image of a registry. After `resolve`, several threads may read layers. Nothing is repeated here: a temporary
-    error raises SourceAway, after which the same call can be made again."""
+    """A client that reads one image from an image registry. After `resolve`, several threads may read layers. Nothing
+    is repeated here: a temporary error raises SourceAway, after which the same call can be made again.
+    """
 
     def __init__(
         self, reference: ImageReference, options: RegistryOptions | None = None, login: Login | None = None
@@ -437,7 +442,7 @@ class _BlobStream:
 
 
 def _make_opener(options: RegistryOptions, check_peer: CheckPeer) -> UrlOpener:
-    """Raises ImageError."""
+    """Return a URL opener for these options. Raises ImageError."""
     try:
         tls = make_tls_context(options.ca_file) if options.ca_file is not None else None
     except OSError as error:

@@ -37,21 +37,23 @@ _TRUSTED, _USER = OPAQUE_XATTRS
 
 
 class StoredLayer(msgspec.Struct, frozen=True):
-    """A stored layer: the short name of its directory, and its metadata."""
+    """An unpacked layer in the image store: the short name of its directory, and its metadata."""
 
     name: str
     unpacked: Unpacked
 
 
 class CopyReason(msgspec.Struct, frozen=True):
-    """Why an image is copied. Every user may read `text`, so only `path` names a file of the image."""
+    """The reason why an image must be copied instead of mounted as an overlay. Every user may read `text`, so only
+    `path` names a file of the image.
+    """
 
     text: str
     path: str = ""
 
 
 class RootfsPlan(msgspec.Struct, frozen=True):
-    """The layers of an image in their store, lowest first."""
+    """The plan of a container's root file system: an image's layers in their store, lowest first."""
 
     store: str
     layers: tuple[StoredLayer, ...]

@@ -55,16 +55,19 @@ from mesos_actor.protocol.validation.image_reference import (
 )
 
 MAX_NAME_LENGTH = 512
-"""Of a tarball's names and links, which the agent keeps in memory. A blob's name has about 80 characters."""
+"""The longest name or link in an image tarball; the agent keeps them all in memory. A blob's name has about 80
+characters.
+"""
 MAX_ARCHIVE_FILES = 10_000
 """Maximum files in an image tarball, which has a few per layer."""
 MAX_ARCHIVE_BYTES = 64 << 30
+"""The largest decompressed size of an image tarball."""
 MAX_LINKS = 8
 """Maximum links followed within a tarball. Older Docker versions link identical layers."""
 
 
 class LayoutFiles(Protocol):
-    """The files of a layout, by name."""
+    """The interface for opening the files of an image layout by name, in a directory or a tarball."""
 
     def open(self, name: str) -> AbstractContextManager[ByteSource]: ...
     def close(self) -> None: ...
@@ -96,7 +99,9 @@ def _open_in_sandbox(path: str, reader: Reader | None, sandbox: str) -> IO[bytes
 
 
 class DirectoryFiles:
-    """Image files in a directory. Symlinks are allowed, because all data is verified by digest or validated as JSON."""
+    """The files of an image layout in a directory. Symlinks are allowed, because all data is verified by digest or
+    validated as JSON.
+    """
 
     def __init__(self, path: str, rules: ReadRules, sandbox: str = "") -> None:
         self._path = path
@@ -111,7 +116,9 @@ class DirectoryFiles:
 
 
 class ArchiveFiles:
-    """Image files in a tarball, indexed once. A compressed tarball is first decompressed into `scratch`."""
+    """The files of an image layout in a tarball, indexed once. A compressed tarball is first decompressed into
+    `scratch`.
+    """
 
     def __init__(self, path: str, rules: ReadRules, scratch: str | None = None, sandbox: str = "") -> None:
         self._what = path
@@ -217,7 +224,7 @@ def read_all(files: LayoutFiles, name: str, what: str, max_bytes: int = MAX_JSON
 
 
 class LayerBlob(msgspec.Struct, frozen=True):
-    """A reference to one layer in its source."""
+    """A reference to one layer of an image in the image's source."""
 
     diff_id: str
     name: str
@@ -237,7 +244,9 @@ class Resolved(msgspec.Struct, frozen=True):
 
 
 class ImageSource(Protocol):
-    """One image at its source. Every method may block, and raises ImageError, or SourceAway if a repeat may succeed."""
+    """The interface for reading one image from a registry, a directory or a tarball. Every method may block, and raises
+    ImageError, or SourceAway if a repeat may succeed.
+    """
 
     def resolve(self) -> Resolved:
         """Read the image's metadata."""
@@ -275,7 +284,9 @@ class _Index(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class LayoutSource:
-    """An OCI layout: `oci-layout`, `index.json` and `blobs/`. `tag`: the name or the digest of one of its images."""
+    """An image source that reads an OCI layout: `oci-layout`, `index.json` and `blobs/`. `tag`: the name or the digest
+    of one of its images.
+    """
 
     def __init__(self, files: LayoutFiles, what: str, tag: str = "", own: Platform | None = None) -> None:
         self._files = files
@@ -346,7 +357,9 @@ class _Saved(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class DockerArchiveSource:
-    """A `docker save` archive. `name` (`repository:tag`) selects an image; it may be empty if there is only one."""
+    """An image source that reads a `docker save` archive. `name` (`repository:tag`) selects an image; it may be empty
+    if there is only one.
+    """
 
     def __init__(self, files: LayoutFiles, what: str, name: str = "") -> None:
         self._files = files

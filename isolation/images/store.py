@@ -59,16 +59,22 @@ from mesos_actor.runtime.storage.checksummed import Unusable, seal, unseal
 from mesos_actor.runtime.store import sync_directory
 
 IMAGES_MAX_BYTES = 20 << 30
-"""Above this total, unused images are evicted, least recently used first. (AgentSettings.images_max_bytes)"""
+"""The total size of images above which unused ones are evicted, least recently used first.
+(AgentSettings.images_max_bytes)
+"""
 DISK_SHARE = 4
-"""The same happens above one part in this many of the file system."""
+"""The divisor of the file system's size that gives a second limit on the total size of images."""
 
 
 class ImageFacts(msgspec.Struct, frozen=True):
+    """The facts about a stored image that decide its eviction: its layers, its last use, and whether a container holds
+    it.
+    """
+
     image_id: str
     layers: tuple[str, ...]
     used_ns: int
-    """When it was last used."""
+    """When the image was last used."""
     held: bool
 
 
@@ -111,9 +117,11 @@ def fair_level(sizes_bytes: Iterable[int], max_bytes: int) -> int:
 MAX_IMAGE_BYTES = 64 << 30
 """Maximum unpacked size of one image."""
 LAYERS_AT_A_TIME = 3
-"""Of one pull from a registry, as in Docker."""
+"""The most layers that one pull from a registry fetches at a time, as in Docker."""
 MAX_REFUSALS = 100
+"""The most images that a store remembers as too large."""
 MAX_NAMES = 100_000
+"""The most image names in one store."""
 _MAGIC = b"mactimg\n"
 _VERSION = 1
 _UNPACKING = "unpack.lock"
@@ -122,14 +130,14 @@ T = TypeVar("T")
 
 
 class StoredImage(msgspec.Struct, frozen=True):
-    """An image's record."""
+    """The record of an image in the local image store."""
 
     image_id: str
     config: ImageConfig
     layers: tuple[str, ...]
     """Diff ids, lowest first."""
     size_bytes: int
-    """0 until the image is complete."""
+    """The image's size; 0 until the image is complete."""
 
 
 class _LayerRecord(msgspec.Struct, frozen=True):
@@ -144,7 +152,7 @@ class _Name(msgspec.Struct, frozen=True):
 
 
 class Collected(msgspec.Struct, frozen=True):
-    """The result of a garbage collection."""
+    """The result of a garbage collection of an image store."""
 
     images: tuple[str, ...]
     freed_bytes: int
@@ -152,7 +160,9 @@ class Collected(msgspec.Struct, frozen=True):
 
 
 class ImageStore:
-    """The image store; see the module docstring. Thread-safe. Methods may block on disk, `add` also on the network."""
+    """A store of unpacked container images on the agent's disk, with LRU eviction; see the module docstring.
+    Thread-safe. Methods may block on disk, `add` also on the network.
+    """
 
     def __init__(
         self,
@@ -511,8 +521,9 @@ _TEAMS = "teams"
 
 
 class ImageCaches:
-    """The stores `root` and `root/teams/DIGEST`, which `make` constructs. Thread-safe. Methods may block on the disk,
-    and raise ImageError or OSError."""
+    """All image stores of an agent: `root`, and `root/teams/DIGEST` for each team. `make` constructs each. Thread-safe.
+    Methods may block on the disk, and raise ImageError or OSError.
+    """
 
     def __init__(self, root: Path, make: Callable[[Path], ImageStore]) -> None:
         self._root = root

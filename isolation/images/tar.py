@@ -18,21 +18,30 @@ import msgspec
 from mesos_actor.isolation.images.errors import ImageError
 
 BLOCK_BYTES = 512
+"""The size of a block in a tar archive."""
 MAX_HEADER_BYTES = 1 << 20
 """Maximum size of a long name, or of all PAX records of an entry (Go's archive/tar: 1 MiB)."""
 MAX_EXTENTS = 100_000
 """Maximum data extents per sparse file."""
 MAX_FILE_BYTES = 1 << 62
+"""The largest size that an entry may declare."""
 MAX_ID = (1 << 32) - 2
 """The largest user or group id; the next means "none" to chown."""
 
 FILE = "0"
+"""The tar type flag of a regular file."""
 HARD_LINK = "1"
+"""The tar type flag of a hard link."""
 SYMLINK = "2"
+"""The tar type flag of a symbolic link."""
 CHARACTER = "3"
+"""The tar type flag of a character device."""
 BLOCK = "4"
+"""The tar type flag of a block device."""
 DIRECTORY = "5"
+"""The tar type flag of a directory."""
 FIFO = "6"
+"""The tar type flag of a named pipe."""
 _KNOWN = {b"\0": FILE, b"7": FILE, b"S": FILE, **{kind.encode(): kind for kind in "0123456"}}
 _LONG_NAME = b"L"
 _LONG_LINK = b"K"
@@ -54,7 +63,7 @@ class ByteSource(Protocol):
 
 
 class TarEntry(msgspec.Struct, frozen=True, gc=False):
-    """An archive entry. Names are decoded like file system names, which preserves bytes that are not UTF-8."""
+    """An entry of a tar archive. Names are decoded like file system names, which preserves bytes that are not UTF-8."""
 
     name: str
     kind: str
@@ -71,7 +80,9 @@ class TarEntry(msgspec.Struct, frozen=True, gc=False):
 
 
 class TarReader:
-    """Iterates over entries; `read` returns the content of the current one. Raises ImageError."""
+    """A streaming reader of a tar archive. It iterates over the entries, and `read` returns the content of the current
+    one. Raises ImageError.
+    """
 
     def __init__(self, source: ByteSource, what: str) -> None:
         self._source = source

@@ -40,14 +40,18 @@ from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.pipeline.helper_process import FetchError, TooLarge, answer, request_of, run_in_helper
 
 WHITEOUT = ".wh."
+"""The prefix of a name that deletes a file of the lower layers."""
 OPAQUE = ".wh..wh..opq"
+"""The name of the entry that hides all that the lower layers have in its directory."""
 _AUFS = ".wh..wh."
 _AUFS_LINKS = ".wh..wh.plnk"
 OPAQUE_XATTRS = ("trusted.overlay.opaque", "user.overlay.opaque")
 """The attributes that mark an opaque directory: the first for root, the second with the mount option `userxattr`."""
 
 IMPLIED_MODE = 0o755
+"""The mode of a directory that a layer uses but has no entry for."""
 DISK_BLOCK_BYTES = 4_096
+"""The block size to which the disk usage of a layer's entries is rounded."""
 MAX_RECORD_BYTES = 16 << 20
 """Limit on the `Unpacked` of all layers of an image. The agent's own process decodes them for each launch."""
 _MAX_TIME_S = sys.maxsize
@@ -57,10 +61,10 @@ _CAPABILITY = "security.capability"
 
 
 class Unpacked(msgspec.Struct, frozen=True):
-    """Layer metadata that cannot be derived from the unpacked directory."""
+    """The metadata of an unpacked image layer that cannot be derived from its directory."""
 
     size_bytes: int
-    """On disk, each entry rounded up to a block."""
+    """The layer's size on disk, with each entry rounded up to a block."""
     entries: int
     opaque: tuple[str, ...] = ()
     """Directories that hide what the layers below have in them; `` is the root."""
@@ -101,8 +105,9 @@ def _paths(found: set[Parts]) -> tuple[str, ...]:
 
 
 class LayerUnpacker:
-    """Unpacks one archive into the empty directory `path`. Root preserves ownership. Otherwise the current user owns
-    all files and keeps permission to read and delete them."""
+    """Unpacks the archive of one image layer into the empty directory `path`. Root preserves ownership. Otherwise the
+    current user owns all files and keeps permission to read and delete them.
+    """
 
     def __init__(self, path: str, what: str, limits: UnpackLimits | None = None) -> None:
         self._path = path

@@ -1,4 +1,4 @@
-"""Copies what an image has at a new volume's path into that volume, once, as Docker does.
+"""Seeds a new volume: copies the files that an image has at the volume's path into the volume, once, as Docker does.
 
 The files are copied into the directory COPYING of the volume, which is renamed to COPIED when they are on the disk.
 Then they are moved up. So after a crash the next launch either starts again or finishes the move, and the volume's task
@@ -23,9 +23,11 @@ from mesos_actor.isolation.inside import closed_after, open_inside, remove_all
 from mesos_actor.isolation.pipeline.volumes import has_entries
 
 COPYING = ".mesos-actor-copying"
+"""The directory in a volume into which the image's files are being copied."""
 COPIED = ".mesos-actor-copied"
+"""The directory in a volume that holds the complete copy until its files are moved up."""
 SEEDED = "user.mesos_actor.seeded"
-"""An extended attribute of the volume, by which it stays empty if its task deletes all files."""
+"""The extended attribute that marks a volume as seeded, so that it stays empty if its task deletes all files."""
 _FILES = "files"
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 
@@ -33,7 +35,9 @@ HostIds = Callable[[int, int], tuple[int, int]]
 
 
 class VolumeSeeder:
-    """Seeds the volumes of one agent. Thread-safe: the tasks of a group start together, and may share a volume."""
+    """Fills the new volumes of one agent with the files that an image has at their paths. Thread-safe: the tasks of a
+    group start together, and may share a volume.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

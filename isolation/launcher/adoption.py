@@ -50,7 +50,9 @@ _WITHOUT_PIDFD_S = 1.0
 
 
 class Adoption:
-    """Tracks running adopted containers, and calls `end(container)` when one exits."""
+    """Tracks the running containers that a launcher has adopted from its predecessor, and calls `end(container)` when
+    one exits.
+    """
 
     def __init__(self, end: Callable[[Container], None], say: Callable[[str], None]) -> None:
         self._end = end

@@ -15,7 +15,7 @@ import itertools
 import os
 
 CGROUP_MOUNT = "/sys/fs/cgroup"
-"""Where a container finds its own cgroup."""
+"""The path at which a container finds its own cgroup."""
 UNSHARE_CAPABILITY = 1 << 21
 """CAP_SYS_ADMIN, which a runner retains to make each task's cgroup namespace. No command inherits it."""
 MAX_DEPTH = 32

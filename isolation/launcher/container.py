@@ -34,7 +34,7 @@ from mesos_actor.isolation.spawn_errors import SpawnError
 PIPE_BYTES = 256 << 10
 """The requested pipe capacity. It stays at 64 KiB if the kernel refuses (fs.pipe-user-pages-soft)."""
 SPARE_SHARE = 2
-"""Pipes leave one in this many descriptors below the soft limit free."""
+"""The divisor of the soft limit on descriptors that gives the number which input pipes leave free."""
 PATIENCE_S = 0.005
 """How long a write to a guarded pipe is awaited. The sender learns of a later one when it sends the data again."""
 
@@ -53,7 +53,9 @@ def _copy_above(descriptor: int, soft: int, hard: int) -> int:
 
 
 class InputPipe:
-    """The standard input of one command. `reader` is the command's end until `started` was called."""
+    """The launcher's pipe to the standard input of one command. `reader` is the command's end until `started` was
+    called.
+    """
 
     __slots__ = ("_busy", "_writer", "ended", "reader", "taken_bytes")
 
@@ -148,7 +150,9 @@ class InputPipe:
 
 
 class Container:
-    """One container. `main_gone`: the main process has exited. `ended`: all its processes have exited."""
+    """The launcher's state for one container. `main_gone`: the main process has exited. `ended`: all its processes have
+    exited.
+    """
 
     def __init__(self, container_id: str, cwd: str, cgroup: str = "") -> None:
         self.id = container_id
@@ -214,7 +218,7 @@ class Container:
 
     @property
     def is_starting(self) -> bool:
-        """Whether this launcher has begun to start the command, and has not heard that it was executed."""
+        """Whether this launcher has begun to start the command, and has no report yet that it was executed."""
         return not (self.ended or self.adopted) and (self.report >= 0 or not self.pid)
 
     def is_due(self) -> bool:

@@ -37,18 +37,20 @@ from mesos_actor.protocol.errors import StorageError
 from mesos_actor.runtime.storage.high_water import MARK_BYTES, Mark, decode_mark, encode_mark
 
 MAGIC = b"mesos-actor exits 2\n"
+"""The first bytes of an exit log, which name its format and version."""
 _ID_BYTES = 16
 HEAD_BYTES = len(MAGIC) + _ID_BYTES + 4
+"""The size of an exit log's header."""
 _RECORD_MAGIC = b"\xd5X"
 _RECORD_BYTES = 10
 COMPACT_ABOVE_BYTES = 1 << 20
-"""The log is compacted above this size if at least half of it is about forgotten containers."""
+"""The size above which the log is compacted, if at least half of it is about forgotten containers."""
 DAMAGED = "damaged"
 """The record kind that describes detected damage. Kept until a launcher exits with nothing left to report."""
 
 
 class LogDamaged(StorageError):
-    """The file is not an exit log, or records are missing."""
+    """The error raised when a file is not the launcher's exit log, or records are missing from it."""
 
 
 def head(log: bytes) -> bytes:
@@ -159,7 +161,8 @@ class _Replacement:
 
 
 class ExitLog:
-    """One open log in a directory given by descriptor. Raises LogDamaged and OSError when it cannot be opened.
+    """The launcher's append-only log of container starts and exits, open in a directory that is given by descriptor.
+    Raises LogDamaged and OSError when it cannot be opened.
 
     With `salvage`, the readable records of a damaged log are recovered, and `damage` describes the gaps.
 
@@ -360,10 +363,11 @@ def _id_of(data: bytes, mark: Mark | None) -> bytes:
 SYNC_AFTER_S = 0.05
 """How long an exit may stay unsynced while waiting for the agent to acknowledge it."""
 SYNC_SUCCESS_AFTER_S = 0.25
-"""The same for a success, which the agent acknowledges only when the task's files are on disk. After a power cut its
-record proves no success, but shows that the command has run."""
+"""How long a successful exit may stay unsynced. The agent acknowledges a success only when the task's files are on
+disk. After a power cut its record proves no success, but shows that the command has run.
+"""
 LOOK_AGAIN_S = 0.01
-"""The interval at which the end of a sync is looked for."""
+"""The interval at which a running sync is polled for its end."""
 COMPACT_RETRY_S = 10.0
 """How long after a failed compaction the next one may begin."""
 
@@ -391,7 +395,9 @@ class _ThreadWork:
 
 
 class LogSync:
-    """Decides when the log is synced and compacted, one at a time. `write` flushes the log and tells if it could."""
+    """Schedules the syncs and compactions of the launcher's exit log, one at a time. `write` flushes the log, and
+    returns whether it could.
+    """
 
     def __init__(self, log: ExitLog, write: Callable[[], bool], say: Callable[[str], None]) -> None:
         self._write = write

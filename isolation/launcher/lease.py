@@ -1,4 +1,5 @@
-"""The agent's lease, as the launcher and all its forks see it. Standard library only: the launcher imports this.
+"""The agent's lease on starting tasks, shared in memory by the launcher and all its forks. Standard library only: the
+launcher imports this.
 
 A start can hang on a file system until the cluster has given it up, and by then the agent may be dead and the launcher
 may hang too. So nobody has to stop such a start: it stops itself, unless somebody has kept renewing its lease. The
@@ -17,11 +18,13 @@ from mesos_actor.isolation.spawn_errors import SpawnError
 from mesos_actor.protocol.errors import LEASE_LOST
 
 _FORMAT = struct.Struct("qd")
-"""The lease's number, and its end on the monotonic clock."""
+"""The encoding of the lease's number, and of its end on the monotonic clock."""
 
 
 class SharedLease:
-    """Only the launcher can write it: its forks close the descriptor, and their mapping is read-only for good."""
+    """The agent's lease in shared memory, which the launcher's forks check before they start a command. Only the
+    launcher can write it: its forks close the descriptor, and their mapping is read-only for good.
+    """
 
     def __init__(self) -> None:
         self._writer = -1
@@ -51,3 +54,4 @@ class SharedLease:
 
 
 LEASE = SharedLease()
+"""The one shared lease of the launcher's process."""

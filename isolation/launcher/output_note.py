@@ -12,8 +12,9 @@ from contextlib import suppress
 from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
 
 NOTE_NAMES = {"stdout": ".stdout.direct", "stderr": ".stderr.direct"}
-"""The notes' files in the sandbox."""
+"""The names of the files in the sandbox that say where each stream goes directly."""
 WARNINGS_NAME = ".warnings"
+"""The name of the file in the sandbox that holds our warnings about a task."""
 
 
 def describe_file(path: str, descriptor: int, startup_s: float = 0) -> bytes:
@@ -34,7 +35,7 @@ def write_note(env: Mapping[str, str], stream: str, path: str, descriptor: int, 
 
 
 def add_warning(sandbox: str, text: str) -> None:
-    """Leave a line that the readers of the task's output are told. Raises OSError."""
+    """Add a warning that is shown to the readers of the task's output. Raises OSError."""
     _write(sandbox, WARNINGS_NAME, os.O_APPEND, os.fsencode(f"{text}\n"))
 
 

@@ -1,4 +1,5 @@
-"""Makes a task wait for a slow reader: its standard output and error are pipes, which a relay copies to their files.
+"""Back-pressure on a task's output for a slow reader: standard output and error are pipes, which a relay copies to
+their files.
 
 The relay stops reading a pipe while the file holds `Program.output_capacity_bytes`, so every writer blocks. Rotation
 makes space, and moves only what the reader has got (output/attached.py).
@@ -27,15 +28,19 @@ from mesos_actor.isolation.launcher.spawn import close_descriptors
 from mesos_actor.isolation.spawn_errors import step
 
 CAPACITY_LINK = ".output.capacity"
-"""A symbolic link in the sandbox, whose text replaces the capacity. Unlike a file, a link fits on a full disk."""
+"""The name of a symbolic link in the sandbox, whose text overrides `Program.output_capacity_bytes`. Unlike a file, a
+link fits on a full disk.
+"""
 READ_BYTES = 64 << 10
+"""The size of one read from a task's pipe."""
 LEAST_PAUSE_MS = 5
+"""The shortest interval at which a relay checks whether a full file has space again."""
 MOST_PAUSE_MS = 200
-"""Bounds of the interval at which a relay looks whether a full file has space again."""
+"""The longest interval at which a relay checks whether a full file has space again."""
 FINISH_S = 30.0
 """How long a container's exit waits for its relay."""
 ADOPTED_FINISH_S = 1.0
-"""The same for the relay of an earlier launcher. That wait blocks the launcher."""
+"""How long a container's exit waits for the relay of an earlier launcher. That wait blocks the launcher."""
 _FINISH = signal.SIGUSR1
 
 
@@ -51,7 +56,9 @@ class _Stream(NamedTuple):
 
 
 def _has_space(stream: _Stream, sandbox: int, capacity_bytes: int) -> bool:
-    """A file that the task has moved or removed is never full, because nobody would make space in it."""
+    """Whether the stream's file is below its capacity. A file that the task has moved or removed is never full, because
+    nobody would make space in it.
+    """
     with contextlib.suppress(OSError, ValueError):  # usually there is no link
         capacity_bytes = int(os.readlink(CAPACITY_LINK, dir_fd=sandbox))
 
@@ -145,7 +152,9 @@ def await_adopted(container: Container) -> None:
 
 
 class OutputRelays:
-    """A launcher's relays. Times are on the monotonic clock."""
+    """Manages a launcher's relay processes, which copy tasks' output from pipes to files. Times are on the monotonic
+    clock.
+    """
 
     def __init__(self) -> None:
         #: By the relay's pid, until that is reaped.

@@ -20,12 +20,13 @@ import time
 from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 
 MARKER_PREFIX = b"MESOS_CONTAINER_ID="
+"""The start of the environment entry that marks a process with its container's id."""
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _ENVIRON_BYTES = 2 << 20
 
 
 class Stat:
-    """A line of /proc/<pid>/stat. `start_ticks` counts from the boot, in clock ticks."""
+    """The status of a process, parsed from /proc/<pid>/stat. `start_ticks` counts from the boot, in clock ticks."""
 
     __slots__ = ("_fields", "group", "has_executed", "parent", "session", "start_ticks", "state", "threads")
 

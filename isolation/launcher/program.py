@@ -24,7 +24,9 @@ SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused", "l
 
 
 class OutputFileFields(TypedDict):
-    """The fields of the protocol's `OutputFile` that output_files.py reads."""
+    """The fields that the launcher needs to send a task's stream to a file outside its sandbox: a part of the
+    protocol's `OutputFile`.
+    """
 
     streams: list[str]
     directory: str
@@ -37,10 +39,12 @@ class OutputFileFields(TypedDict):
 
 
 class Shortcut(NamedTuple):
-    """What shortcut.py needs to start a program. The launcher gets this as a map, to which fields may only be added."""
+    """A cheaper way to start a task's program, without its wrapper (shortcut.py). The launcher gets this as a map, to
+    which fields may only be added.
+    """
 
     argv: list[str]
-    """The first is an absolute path."""
+    """The program's arguments, of which the first is an absolute path."""
     env: dict[str, str]
     directory_env: dict[str, str]
     """Further variables, each of which is set only if its value is a directory."""
@@ -52,7 +56,7 @@ class Shortcut(NamedTuple):
     notice: str
     """Unused and empty. A launcher of 0.6 requires the field."""
     folders: list[str]
-    """To create, parents first."""
+    """The directories to create, parents first."""
     scripts: dict[str, bytes]
     """Path -> the content of an executable file to create."""
     links: dict[str, str]
@@ -60,11 +64,12 @@ class Shortcut(NamedTuple):
     stop_hook: list[str]
     """The command that runs before the task's processes get SIGTERM (stop_hooks.py)."""
     least_limits: dict[str, int] = {}
-    """See `raise_soft_limits`."""
+    """The values to which lower soft limits are raised (`raise_soft_limits`)."""
 
 
 class Program(NamedTuple):
-    """A program to start. A field is **set** if it differs from its default, and only those are sent to the launcher.
+    """The agent's description of a program for the launcher to start. A field is **set** if it differs from its
+    default, and only those are sent to the launcher.
 
     The launcher outlives the agent, so a field keeps its name, meaning and default from one release to the next. The
     default of a new field must be what happened without it. Never change a list or a map in place: defaults are shared.
@@ -88,7 +93,9 @@ class Program(NamedTuple):
     limits: dict[str, tuple[int, int]] = {}
     """The name of a resource limit, such as `nofile` -> (soft, hard)."""
     umask: int = UMASK
-    """Applied last, so it does not affect the files of the standard streams, which the agent must be able to read."""
+    """The file mode creation mask. Applied last, so it does not affect the files of the standard streams, which the
+    agent must be able to read.
+    """
     cgroup: str = ""
     """The path of the cgroup.procs that the process joins before the program's first instruction."""
     confine: dict[str, Any] = {}
@@ -127,6 +134,7 @@ class Program(NamedTuple):
 
 
 FIELDS = frozenset(Program._fields)
+"""The names of all fields of a `Program`."""
 _DEFAULTS: dict[str, object] = dict.fromkeys(Program._fields) | Program._field_defaults
 _TYPES = {name: type(default) for name, default in _DEFAULTS.items() if default is not None}
 _TYPES |= {"argv": list, "env": dict, "cwd": str, "shortcut": dict}

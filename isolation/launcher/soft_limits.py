@@ -1,4 +1,4 @@
-"""Raises soft limits (`ulimit`). Standard library only."""
+"""Raises this process's soft resource limits (`ulimit`). Standard library only."""
 
 from __future__ import annotations
 

@@ -34,12 +34,14 @@ RESET_SIGNALS = [
 """Signals that Python or our parent may have set to be ignored, which exec would preserve."""
 
 OUTPUT_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
+"""The flags with which the file of an output stream is opened."""
 _MAX_SHEBANG_BYTES = 256
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 _NOT_A_FILE = (errno.ELOOP, errno.EISDIR, errno.ENXIO)
 OOM_SCORE_FILE = "/proc/self/oom_score_adj"
+"""The file that adjusts this process's score for the OOM killer."""
 DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
-"""Where programs are looked for when the container has no PATH."""
+"""The search path for programs when the container has no PATH."""
 
 _Redirect = Callable[[int, int], object]
 _Result = TypeVar("_Result")
@@ -329,7 +331,9 @@ def _limit(program: Program) -> None:
 
 
 def _execute_shortcut(shortcut: Shortcut | None, lease: int) -> None:
-    """Returns only if the task's own command must run, which meets the same error and reports it."""
+    """Execute the shortcut. Returns only if the task's own command must run, which meets the same error and
+    reports it.
+    """
     if shortcut is not None:
         from mesos_actor.isolation.launcher.shortcut import prepare
 
@@ -363,7 +367,9 @@ def check_lease_for(file: str, lease: int) -> None:
 
 
 def _execute_wrapper(program: Program, file: str) -> None:
-    """Returns if the program must start directly. So it does if it cannot, since only we can fail the launch."""
+    """Execute the program's wrapper. Returns if the program must start directly. That includes a program that cannot
+    start, since only we can fail the launch.
+    """
     if not program.wrapper or not _seems_executable(file):
         return
 

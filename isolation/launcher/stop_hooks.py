@@ -1,4 +1,4 @@
-"""Runs a command in the name of a container that is being killed, before its processes get the stop signal.
+"""Pre-stop hooks: runs a command for a container that is being killed, before its processes get the stop signal.
 
 The hook has the container's user, confinement, sandbox and cgroup, and counts as one of its processes. It is not in
 the exit log, so an adopted container has none. Times are monotonic. Standard library only: the launcher imports this.
@@ -16,7 +16,7 @@ from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH, spawn
 from mesos_actor.protocol.environment import CONTAINER_ID, SANDBOX
 
 MAX_WAIT_S = 5.0
-"""The stop signal waits for a hook this long, and at most half the grace period."""
+"""The longest time that the stop signal waits for a hook. It also waits at most half the grace period."""
 
 
 class _Awaited(NamedTuple):
@@ -43,7 +43,7 @@ def hook_of(program: Program) -> Program | None:
 
 
 class StopHooks:
-    """The hooks for which a stop signal waits."""
+    """Tracks the running pre-stop hooks of containers, for which their stop signals wait."""
 
     def __init__(self) -> None:
         self._by_pid: dict[int, _Awaited] = {}

@@ -11,9 +11,13 @@ import os
 from mesos_actor.isolation.launcher import process_tree as tree
 
 SHELLS = (b"sh", b"ash", b"bash", b"dash", b"ksh", b"zsh")
+"""The names of the programs that count as shells."""
 MAX_HELPERS = 3
-"""A terminal's relay, and the waiter and init of a pid namespace."""
+"""The most helper processes above a container's command: a terminal's relay, and the waiter and init of a pid
+namespace.
+"""
 MAX_RECEIVERS = 1_000
+"""The most processes of a container that are chosen for a signal."""
 
 
 def receivers(pid: int, number: int) -> dict[int, tree.Stat]:
@@ -46,7 +50,9 @@ def programs(pid: int, number: int) -> list[int]:
 
 
 def helpers_and_command(pid: int) -> tuple[dict[int, tree.Stat], int]:
-    """Return the forks of the launcher that stand between a container's first process and its command, and that."""
+    """Return the forks of the launcher that stand between a container's first process and its command, and
+    the command.
+    """
     helpers: dict[int, tree.Stat] = {}
     while len(helpers) < MAX_HELPERS and (stat := tree.stat_of(pid)) is not None and not stat.has_executed:
         if not (children := tree.children_of(pid)):

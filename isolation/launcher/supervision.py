@@ -64,7 +64,9 @@ PATIENCE_S = 0.02
 
 
 class Starts:
-    """The containers that have a `report`. `fileno` is readable when a report has arrived."""
+    """Tracks the containers whose forked children have not yet reported that they executed their programs. `fileno` is
+    readable when a report has arrived.
+    """
 
     def __init__(self) -> None:
         self._poll = select.epoll()
@@ -286,7 +288,7 @@ class Watcher:
             return spawn(program, stdin, to_relay)
 
     def answer_again(self, container: Container) -> None:
-        """Reply to a launch request with the container's current state."""
+        """Reply to a repeated launch request with the container's current state."""
         if container.command_pid:
             self.events.append({"k": "started", "id": container.id, "pid": container.pid})
         if container.ended:
@@ -543,7 +545,7 @@ class Watcher:
         self._end(container)
 
     def _start_stop_hook(self, container: Container, grace_s: float) -> bool:
-        """Returns whether the stop signal must wait for it."""
+        """Start the container's stop hook, if any. Returns whether the stop signal must wait for it."""
         if container.stop_hook is None or container.main_gone or not container.command_pid:
             return False
 

@@ -25,13 +25,17 @@ from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.validation.network import is_loopback
 
 PROGRAMS = ("ip", "nft")
+"""The programs that the bridge network needs on the host."""
 SEARCHED_TOO = "/usr/sbin:/sbin"
 """The usual location of the programs, which may be missing from a service's PATH."""
 PATIENCE_S = 60.0
 """Timeout of one command. Commands take milliseconds, except when the kernel must first load modules."""
 MAX_OUTPUT = 1 << 20
+"""The most of a program's standard output that is kept."""
 DEFAULT_MTU = 1_500
+"""The MTU of a link unless the host's uplink has another."""
 MAX_MTU = 65_535
+"""The highest MTU that a container's link gets."""
 _SIOCGIFMTU = 0x8921
 _MTU_REQUEST = struct.Struct("16si20x")
 MAX_SAID = 500
@@ -39,14 +43,17 @@ MAX_SAID = 500
 NAMESPACES = "run/netns"
 """The directory in which `ip netns` keeps namespaces (ip-netns(8))."""
 NAMESPACES_MODE = 0o711
+"""The mode of the directory of network namespaces, with which no task can read and lock it."""
 
 
 class NetworkError(MesosActorError):
-    """A network command or the kernel rejected an operation. The message gives the operation and the fix."""
+    """The error raised when a network command or the kernel rejects an operation. The message gives the operation and
+    the fix.
+    """
 
 
 class Ran(msgspec.Struct, frozen=True):
-    """The result of running a program."""
+    """The result of running a network program: its exit status and its output."""
 
     status: int
     out: str = ""
@@ -64,7 +71,7 @@ class Connection(NamedTuple):
     """The destination port before address translation; 0 for other protocols."""
     is_closed: bool = False
     tcp_port: int = 0
-    """As `udp_port`."""
+    """The destination port of a TCP connection before address translation; 0 for other protocols."""
 
 
 _CONNECTION = re.compile(
@@ -99,7 +106,9 @@ def run_program(argv: Sequence[str], told: str) -> Ran:
 
 
 class NetworkHost:
-    """This host's network configuration. Tests use `run` to fake the programs and `root` to relocate /proc and /run."""
+    """Reads and changes this host's network configuration, by running programs such as `ip` and `nft`. Tests use `run`
+    to fake the programs and `root` to relocate /proc and /run.
+    """
 
     def __init__(self, run: Run = run_program, root: Path = Path("/"), path: str | None = None) -> None:
         self._run = run
@@ -200,7 +209,9 @@ class NetworkHost:
         return min(map(self.mtu_of, links - {"", "lo"}), default=DEFAULT_MTU)
 
     def mtu_of(self, link: str) -> int:
-        """Queries the kernel, because /sys may belong to another network namespace. Raises NetworkError."""
+        """Return a link's MTU. Queries the kernel, because /sys may belong to another network namespace. Raises
+        NetworkError.
+        """
         with socket.socket(type=socket.SOCK_DGRAM) as control:
             try:
                 answer = fcntl.ioctl(control, _SIOCGIFMTU, _MTU_REQUEST.pack(link.encode(), 0))
@@ -228,7 +239,7 @@ class NetworkHost:
             self._do(["ip", "netns", "delete", name], "", "remove a network namespace")
 
     def remove_link(self, name: str) -> None:
-        """Raises NetworkError."""
+        """Remove a network link. Raises NetworkError."""
         if self.has_link(name):
             ran = self._run(["ip", "link", "delete", "dev", name], "")
             if ran.status and self.has_link(name):  # the link may have disappeared with its veth peer

@@ -24,13 +24,13 @@ _VERDICTS = {"accept": "accept", "drop": "drop", "reject": "drop", "return": "re
 _NO_CONDITIONS = {"counter", "log", "jump", "goto", *_VERDICTS}
 """The statements of an nftables rule that apply to every packet."""
 _LEGACY_OPTIONS = {"-j", "-g", "--reject-with", "-m", "--comment"}
-"""The same for iptables. A module that matches anything has further options."""
+"""The options of an iptables rule that apply to every packet. A module that matches anything has further options."""
 MAX_DEPTH = 16
 """The kernel's limit on nested jumps."""
 
 
 class Rule(msgspec.Struct, frozen=True):
-    """What matters of one rule."""
+    """The parts of a firewall rule that decide whether it drops forwarded packets."""
 
     is_conditional: bool
     verdict: str = ""
@@ -42,7 +42,7 @@ class Rule(msgspec.Struct, frozen=True):
 
 
 class Table(msgspec.Struct):
-    """The rules of one table."""
+    """The chains and rules of one table of another program's firewall."""
 
     name: str
     policies: dict[str, str] = {}

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from mesos_actor.protocol.validation.network import is_loopback
 
 LOOK_UP_INTERVAL_S = 60.0
+"""How long the host's address is cached before it is looked up again."""
 
 
 def find_cluster_address(hosts: Sequence[str]) -> str:
@@ -44,7 +45,9 @@ def has_address(address: str) -> bool:
 
 
 class ClusterAddress:
-    """Caches `find_cluster_address` for the hosts that `list_hosts` returns."""
+    """A cache of this host's address on the cluster's network: `find_cluster_address` for the hosts that `list_hosts`
+    returns.
+    """
 
     def __init__(self, list_hosts: Callable[[], Sequence[str]]) -> None:
         self._list_hosts = list_hosts

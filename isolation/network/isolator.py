@@ -73,7 +73,7 @@ from mesos_actor.protocol.validation.network import (
 )
 
 UPSTREAM = "/run/systemd/resolve/resolv.conf"
-"""Lists the upstream servers of systemd-resolved (systemd-resolved.service(8))."""
+"""The file that lists the upstream servers of systemd-resolved (systemd-resolved.service(8))."""
 RESOLVER_ENDING = ".resolv"
 """Suffix of the file, stored beside a container's record, that becomes its /etc/resolv.conf."""
 _NUMBER = re.compile(r"[0-9a-f]{1,4}")
@@ -92,8 +92,10 @@ class Joined(msgspec.Struct, frozen=True):
 
 
 class NetworkIsolator(BaseIsolator):
-    """Manages the bridge. `key` (8 hex digits) identifies the agent on its host. Raises InvalidInput for a bad
-    subnet. `find_address` returns `NetworkPlan.cluster_address`, and may block."""
+    """The isolator that connects containers to the agent's bridge network, and forwards their ports. `key` (8 hex
+    digits) identifies the agent on its host. Raises InvalidInput for a bad subnet. `find_address` returns
+    `NetworkPlan.cluster_address`, and may block.
+    """
 
     name = "network"
     makes_networks = True
@@ -131,7 +133,7 @@ class NetworkIsolator(BaseIsolator):
         self._is_publishing = False
         self.subnet = written
         self.changes = 0
-        """Grows after each change that can make tracked connections stale."""
+        """A counter of the changes that can make tracked connections stale."""
 
     def endpoints(self) -> tuple[Endpoint, ...]:
         """The containers that have an address. May be called on any thread."""
@@ -491,7 +493,7 @@ def _is_ours(launch: LaunchContainer) -> bool:
 
 
 MAX_DELETIONS = 32
-"""Runs of `conntrack -D` in one sweep; each reads the whole table. The rest waits for the next sweep."""
+"""The most runs of `conntrack -D` in one sweep; each reads the whole table. The rest waits for the next sweep."""
 PAUSE_FACTOR = 5
 """The pause after a sweep, in multiples of the time that it took to read the table."""
 
@@ -500,7 +502,9 @@ Filter = tuple[str, ...]
 
 
 class ConnectionSweeper:
-    """Does nothing on a host without the program `conntrack`."""
+    """Deletes the stale entries that containers leave in the kernel's connection tracker. Does nothing on a host
+    without the program `conntrack`.
+    """
 
     def __init__(self, network: NetworkIsolator, host: NetworkHost, now_s: Callable[[], float] = time.monotonic):
         self._network = network
@@ -526,7 +530,9 @@ class ConnectionSweeper:
 
 
 class Census:
-    """The entries that concern `subnet`, summed up. Closed TCP connections expire soon, and are left out."""
+    """A summary of the connection tracker's entries that concern the containers' `subnet`. Closed TCP connections
+    expire soon, and are left out.
+    """
 
     def __init__(self, subnet: str, connections: Iterable[Connection]) -> None:
         network = ipaddress.IPv4Network(subnet)

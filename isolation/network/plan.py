@@ -31,15 +31,21 @@ from mesos_actor.protocol.validation.network import MAX_PORT, is_loopback
 GATEWAY = 1
 """The bridge's host number in the subnet."""
 FIRST = 2
+"""The lowest host number in the subnet that a container gets."""
 INSIDE = "eth0"
+"""The name of the network interface in a container."""
 BANDWIDTH = "network_bandwidth"
 """The resource, in Mbit/s, that limits a bridged container's traffic in each direction."""
 MIN_BURST_BYTES = 16 << 10
+"""The smallest burst of the token bucket that limits a container's bandwidth."""
 MAX_BURST_BYTES = 1 << 30
+"""The largest burst of the token bucket that limits a container's bandwidth."""
 EXECUTOR_PORTS = (61_000, 65_535)
-"""An executor that is kept off the host's network gets one of these. They are above Linux's ephemeral range."""
+"""The range of ports from which an executor that is kept off the host's network gets one. They are above Linux's
+ephemeral range.
+"""
 MAX_NAMESERVERS = 3
-"""The C library's limit (resolv.conf(5), MAXNS)."""
+"""The most name servers that the C library uses (resolv.conf(5), MAXNS)."""
 
 
 class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,7 +84,9 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NetworkPlan(msgspec.Struct, frozen=True):
-    """An agent's network. `key` has only 8 hex digits, because interface names are limited to 15 bytes (IFNAMSIZ)."""
+    """The names, addresses and setup commands of an agent's bridge network. `key` has only 8 hex digits, because
+    interface names are limited to 15 bytes (IFNAMSIZ).
+    """
 
     key: str
     subnet: str

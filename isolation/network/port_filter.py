@@ -16,7 +16,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.resources import ranges
 
 HOOKS = (Hook("port filter", 18, 8), Hook("port filter", 18, 9))
-"""For IPv4 and IPv6."""
+"""The hooks at which the kernel checks a bind(2), for IPv4 and IPv6."""
 _USER_PORT = 24
 _FROM_BIG_ENDIAN = 0xDC
 _SKIP_IF_LESS = 0xA5
@@ -38,7 +38,9 @@ def program_of(closed: ranges.Ranges) -> bytes:
 
 
 class PortsIsolator(BaseIsolator):
-    """Enforces `LaunchContainer.closed_ports`. `cgroup_of` returns a container's cgroup directory."""
+    """The isolator that keeps a container from binding the host's ports in `LaunchContainer.closed_ports`. `cgroup_of`
+    returns a container's cgroup directory.
+    """
 
     name = "ports"
 

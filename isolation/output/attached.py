@@ -1,4 +1,5 @@
-"""The agent's part in making a task's output behave like a pipe towards an attached reader, `mesos-actor run`.
+"""The agent's part of the back-pressure that makes a task's output behave like a pipe towards an attached reader,
+`mesos-actor run`.
 
 Rotation spares what the reader lacks, so the live file fills. At its capacity the task's relay stops copying, and the
 task blocks (launcher/output_relay.py). Where rotation cannot make space, the task is released from that bound.
@@ -15,6 +16,7 @@ from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
 from mesos_actor.protocol.messages.values import OutputLimit
 
 UNLIMITED_BYTES = 1 << 62
+"""An output capacity that is never reached, which lets a task write freely."""
 
 
 def capacity_bytes(limit: OutputLimit) -> int:
@@ -24,7 +26,9 @@ def capacity_bytes(limit: OutputLimit) -> int:
 
 
 class AttachedReader:
-    """The reader of one container. `is_recovered`: the relay has its capacity from an agent with unknown settings."""
+    """Tracks how much of one container's output its attached reader (`mesos-actor run`) has consumed. `is_recovered`:
+    the relay has its capacity from an agent with unknown settings.
+    """
 
     def __init__(self, limit: OutputLimit, *, is_recovered: bool) -> None:
         self.consumed_bytes: dict[str, int] = {}

@@ -30,13 +30,17 @@ from mesos_actor.isolation.inside import closed_after, open_inside
 from mesos_actor.protocol.validation.output_limit import HEAD_BYTES, MAX_FILES, head_of
 
 STREAMS = ("stdout", "stderr")
+"""The names of a task's output streams, and of their files in the sandbox."""
 MAX_LAYOUT_BYTES = 16 * 1024
 """Size limit for the layout file, which the task can overwrite. A layout with MAX_FILES pieces needs half of this."""
 BLOCK_BYTES = 4096
-"""Files are cut at multiples of this, or of the file system's own block where that is larger."""
+"""The unit at whose multiples files are cut, unless the file system's own block is larger."""
 COPY_BYTES = 16 << 20
+"""The most bytes that one call copies during a rotation."""
 HEADS_PER_FILE = 4
-"""The head is kept besides the rotated files, so under a small limit it has only a quarter of a file's size."""
+"""The divisor of a rotated file's size that limits the size of the head. The head is kept besides the rotated files, so
+under a small limit it has only a quarter of a file's size.
+"""
 READ_TRIES = 20
 """Maximum attempts of a read that races with rotation."""
 
@@ -47,11 +51,13 @@ _WRITE = os.O_RDWR | os.O_NONBLOCK | os.O_NOCTTY
 
 
 class CannotCut(Exception):
-    """The sandboxes' file system cannot remove the beginning of a file in place."""
+    """The error raised when the sandboxes' file system cannot remove the beginning of a file in place, as rotation
+    needs.
+    """
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True):
-    """A rotated file. It is identified by inode, because its name changes."""
+    """A rotated file of a task's output. It is identified by inode, because its name changes."""
 
     inode: int
     size_bytes: int
@@ -60,7 +66,7 @@ class Piece(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Layout(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Maps stream offsets to files."""
+    """The index of a task's rotated output stream, which maps offsets in the stream to files."""
 
     front: int = 0
     """The first stream offset to read from the live file."""
@@ -77,7 +83,9 @@ class Layout(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Span(msgspec.Struct, frozen=True):
-    """A range of a stream. If `begin_bytes` is after the requested offset, the bytes in between were discarded."""
+    """A range of bytes that was read from a task's output stream. If `begin_bytes` is after the requested offset, the
+    bytes in between were discarded.
+    """
 
     begin_bytes: int
     size_bytes: int
@@ -97,8 +105,9 @@ def written_bytes(path: str, name: str) -> int:
 
 
 class OutputFiles:
-    """The files of the stream `name` in an open sandbox. Allows one writer, and concurrent readers in other threads and
-    processes."""
+    """Reads and rotates the files of a task's output stream `name` in an open sandbox. Allows one writer, and
+    concurrent readers in other threads and processes.
+    """
 
     def __init__(self, sandbox: int, name: str) -> None:
         self._sandbox = sandbox

@@ -1,4 +1,4 @@
-"""How much a task has printed."""
+"""Measures how many bytes a task has written to its standard output and error."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, open_sandbox
 
 MAX_CHILDREN = 4
+"""The most children of a task's main process whose redirected output is measured."""
 _POSITION = re.compile(rb"pos:\s*(\d+)")
 
 
@@ -33,8 +34,10 @@ def stream_bytes(sandbox: str, stream: str) -> int:
 
 
 def _redirected_bytes(pid: int) -> int:
-    """Slurm's jobs print to files anywhere. The descriptors' positions tell how much, without a question to a file
-    server that may hang. Equal positions count once, because descriptors are usually shared."""
+    """Return the size of output that is redirected, as Slurm's jobs print to files anywhere. The descriptors' positions
+    tell how much, without a question to a file server that may hang. Equal positions count once, because descriptors
+    are usually shared.
+    """
     pids = [pid]
     with contextlib.suppress(OSError):  # the process has ended
         pids += map(int, read_file(f"/proc/{pid}/task/{pid}/children").split()[:MAX_CHILDREN])

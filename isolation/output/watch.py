@@ -49,26 +49,33 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
 
 FIRST_LOOK_S = 1.0
+"""The delay between a launch and the first check of the container's output."""
 LOOK_LEAST_S = 0.1
+"""The shortest interval between checks of a container's output."""
 LOOK_MOST_S = 10.0
-"""Bounds of the interval between checks of a container (Kubernetes: containerLogMonitorInterval, 10 s)."""
+"""The longest interval between checks of a container's output (Kubernetes: containerLogMonitorInterval, 10 s)."""
 ATTACHED_LOOK_S = 0.25
+"""The longest interval between checks of a container with an attached reader, whose task may be waiting for space."""
 LAST_LOOK_S = 10.0
 """Delay between a container's exit and its final rotation, so that readers can catch up."""
 LOOKING_SHARE = 20
-"""Checks use at most a twentieth of the time, however many containers there are."""
+"""The divisor that bounds the time spent on checks: at most a twentieth, however many containers there are."""
 SWEEP_S = 3.0
-"""Empty sandboxes are gathered for this long and removed together, which costs less than each by itself."""
+"""How long empty sandboxes are gathered to be removed together, which costs less than each by itself."""
 BURST = 200
+"""The number of new empty sandboxes in one interval above which the sweep is postponed."""
 MAX_POSTPONED = 10_000
-"""While more than BURST come in each interval, the sweep waits for this many. For some seconds after a deletion, ext4
-is slow to create files (see `make_sandboxes`), and constant sweeps made short tasks cost a fifth more."""
+"""The number of waiting empty sandboxes at which a postponed sweep runs anyway. For some seconds after a deletion, ext4
+is slow to create files (see `make_sandboxes`), and constant sweeps made short tasks cost a fifth more.
+"""
 MAX_SILENT = 100_000
 """Limit on sandboxes that wait for a sweep. Further ones go by their age."""
 THREADS = 2
+"""The number of threads that check and rotate output."""
 ACCEPTS: Mapping[type[Message], Sender] = {OutputConsumed: Sender.PORT}
-"""What `BoundedOutput` takes besides the messages of its containerizer."""
+"""The messages that `BoundedOutput` accepts besides those of its containerizer."""
 NOTHING: tuple[int, ...] = (0,) * len(STREAMS)
+"""The sizes of the streams of a task that has printed nothing."""
 
 
 class _Watched(msgspec.Struct, eq=False):
@@ -89,7 +96,9 @@ class _Watched(msgspec.Struct, eq=False):
 
 
 class OutputWatch:
-    """Watches an agent's containers. Use on the loop's thread. `limit` is the agent's; `schedule` is for tests."""
+    """Checks the output files of an agent's containers periodically, and rotates those that are too large. Use on the
+    loop's thread. `limit` is the agent's; `schedule` is for tests.
+    """
 
     def __init__(
         self,
@@ -100,7 +109,7 @@ class OutputWatch:
         self._new_schedule = schedule
         self._work_dir = work_dir.absolute()
         self.limit = limit
-        """A change holds for the containers that have not needed their limit yet."""
+        """The agent's limit on output. A change holds for the containers that have not needed their limit yet."""
         self._watched: dict[ContainerId, _Watched] = {}
         #: A heap of (check time, tie-breaker, container id), with one entry per container.
         self._due: list[tuple[float, int, ContainerId]] = []

@@ -1,4 +1,4 @@
-"""Chooses the processors of a command with `binds_cpus`, so that its libraries count only those.
+"""Chooses the CPU affinity of a command with `binds_cpus`, so that its libraries count only those processors.
 
 Nothing is stored: after a restart of the agent, the kernel still knows the affinity of each container.
 """
@@ -39,7 +39,9 @@ def choose_processors(resources: Resources, cgroup_directory: str, containers: I
 
 
 def _usable_processors(cgroup_directory: str) -> frozenset[int]:
-    """The container's cpuset lacks the processors that other containers have pinned."""
+    """Return the processors that the container may use. The container's cpuset lacks the processors that other
+    containers have pinned.
+    """
     own = frozenset(os.sched_getaffinity(0))
     if not cgroup_directory:
         return own
@@ -54,7 +56,9 @@ def _topology(numbers: frozenset[int]) -> tuple[Processor, ...]:
 
 
 def _processors_of(container: Container) -> list[int]:
-    """A recovered container that is not bound holds all processors, and so changes no choice."""
+    """Return the processors to which a container is bound. A recovered container that is not bound holds all
+    processors, and so changes no choice.
+    """
     if container.processors is None and container.pid:
         try:
             container.processors = sorted(os.sched_getaffinity(container.pid))

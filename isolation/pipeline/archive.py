@@ -27,6 +27,7 @@ from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, re
 MAX_MEMORY_BYTES = 256 << 20
 """Data memory limit of the helper. A zip with 200,000 members needs 115 MiB, `xz -9` needs 65 MiB."""
 MAX_LINK_BYTES = 4_096
+"""The longest target of a symlink in a zip archive."""
 _REST_BYTES = 64 << 20
 """Maximum bytes read after the end of a compressed archive to reach its checksum."""
 _DAMAGED = (

@@ -30,7 +30,9 @@ from mesos_actor.protocol.validation.rlimits import rlimits_error
 from mesos_actor.runtime.own_python import add_library_path
 
 INHERITED = ("PATH", "HOME", "LANG")
-"""All that a task without an image inherits from the agent, besides its library path. Others may contain secrets."""
+"""The environment variables that a task without an image inherits from the agent, besides its library path. Others may
+contain secrets.
+"""
 HIGH_SYSTEM_IDS = (range(61_184, 65_536), range(4_294_967_294, 1 << 32))
 """The ids of systemd's dynamic users, of Debian's `slurm`, `ceph` and the like, and of `nobody` and `nfsnobody`."""
 
@@ -38,7 +40,9 @@ _NONE: Mapping[str, str] = {}
 
 
 class CommandError(MesosActorError):
-    """The command cannot be executed as it is. The text names the field, the value and the fix."""
+    """The error raised when a task's command cannot be executed as it is. The text names the field, the value and the
+    fix.
+    """
 
 
 def owner_of(user: str) -> Owner | None:
@@ -148,7 +152,9 @@ def launch_environment(
 
 
 def _gloo_interface(ip: str) -> dict[str, str]:
-    """Left to itself, PyTorch's gloo tells its peers the address of the host's name, which on Debian is 127.0.1.1."""
+    """Return the variable that names the network interface for PyTorch's gloo. Left to itself, gloo gives its peers the
+    address of the host's name, which on Debian is 127.0.1.1.
+    """
     import psutil
 
     names = (
@@ -205,7 +211,7 @@ def as_host_user(launch: LaunchContainer) -> LaunchContainer:
 
 
 CAP_SYS_RESOURCE = 24
-"""linux/capability.h"""
+"""The number of the capability that allows raising hard limits (linux/capability.h)."""
 
 Own = Callable[[int], tuple[int, int]]
 

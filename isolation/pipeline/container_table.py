@@ -48,7 +48,9 @@ MAX_STUCK = 10_000
 
 
 class Cleaner:
-    """Cleans up containers in order, on one thread. The containerizer's number of containers bounds the queue."""
+    """Cleans up after ended containers, in order and on one thread. The containerizer's number of containers bounds the
+    queue.
+    """
 
     def __init__(self, isolation: Isolation, outlet: Outlet, repeat_us: int) -> None:
         self._isolation = isolation
@@ -96,7 +98,9 @@ class Cleaner:
 
 
 class Container(msgspec.Struct, eq=False):
-    """`exit` is set when it has ended, `pid` while it runs; neither: it is being prepared or launched."""
+    """The pipeline's state for one container. `exit` is set when it has ended, `pid` while it runs; neither: it is
+    being prepared or launched.
+    """
 
     launch: LaunchContainer | None
     recovery: int = 0
@@ -117,7 +121,9 @@ class Container(msgspec.Struct, eq=False):
 
 
 class ContainerTable:
-    """The containers and the client of their launcher, which works below `work_dir`. Reports starts and exits."""
+    """The table of an agent's containers, with the client of their launcher, which works below `work_dir`. Reports
+    starts and exits.
+    """
 
     def __init__(self, work_dir: Path, isolation: Isolation, launcher_idle_s: float) -> None:
         self._work_dir = work_dir
@@ -240,8 +246,9 @@ class ContainerTable:
         return self._peaks.complete(exited, replace(reading, cgroup=ending.cgroup_peak))
 
     def _with_empty_streams(self, launch: LaunchContainer | None, exited: ContainerExited) -> ContainerExited:
-        """A look here saves `run` two requests for each silent task, and the agent a sync. A terminal's output may
-        still be on its way."""
+        """Add to the exit which streams are empty. That saves `run` two requests for each silent task, and the agent a
+        sync. A terminal's output may still be on its way.
+        """
         if launch is None or launch.command.terminal or exited.statistics is None:
             return exited
         if not launch.framework_id:  # since the agent's restart, only its updated limits are known

@@ -1,4 +1,6 @@
-"""Answers FindDigest for a containerizer. Each tenant has threads of its own for that, which no pull occupies."""
+"""Looks up the digests of images for a containerizer, in answer to FindDigest. Each tenant has threads of its own for
+that, which no pull occupies.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,9 @@ from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp, 
 from mesos_actor.protocol.validation.image_reference import ImageSummary
 
 MAX_LOOKUPS_PER_TENANT = 32
+"""The most unfinished image lookups of one tenant; further ones are refused."""
 MAX_ERROR_CHARS = 1_000
+"""The longest error text in the answer to a lookup."""
 
 
 def answer_lookup(

@@ -32,6 +32,7 @@ from mesos_actor.isolation.pipeline.helper_process import (
 from mesos_actor.isolation.urls import UntrustedCertificate, UrlError, UrlOpener, make_tls_context
 
 MAX_MEMORY_BYTES = 64 << 20
+"""The data memory limit of the download helper."""
 _MOST = f"{MAX_FETCHED_BYTES >> 30} GiB"
 _COPY_IT = "copy it to the hosts, as with rsync, or to a shared file system, and let the task read it there"
 _CHUNK_BYTES = _STACK_BYTES = 1 << 20

@@ -54,6 +54,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
 
 _SIGKILL = 9
 NOT_KNOWN = "no such container is known here"
+"""The text of the exit that is reported for an unknown container."""
 NEVER_RAN = "killed before its command ran"
 RECORD_LOST = "the launcher's record of it is damaged; whether it ran cannot be known"
 

@@ -53,9 +53,9 @@ from mesos_actor.protocol.validation.uris import public_name
 MAX_ENTRIES = 128
 """Limit on cached files; each holds a descriptor."""
 LARGE_BYTES = 256 << 20
-"""From this size on, a task is told if the next task on its host would download a file again."""
+"""The size of a download from which on a task is warned if the next task on its host would download the file again."""
 DISK_SHARE = 20
-"""The cache takes at most one part in this many of its file system."""
+"""The divisor of its file system's size that limits the download cache."""
 VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "ssl_cert_file", "ssl_cert_dir")
 """The agent's environment variables that apply to downloads, in either case."""
 _POLL_S = 0.1
@@ -76,7 +76,9 @@ def verify(source: Opened | io.BytesIO, sha256: str) -> None:
 
 
 class Downloads:
-    """The downloads of one agent. Thread-safe. Without `settings`, nothing is cached."""
+    """The downloader of one agent, with its cache of downloaded files. Thread-safe. Without `settings`, nothing is
+    cached.
+    """
 
     def __init__(self, settings: ContainerSettings | None = None) -> None:
         self.settings = settings or ContainerSettings(fetcher_cache_bytes=0)
@@ -227,9 +229,11 @@ def reopened(descriptor: int) -> BufferedReader:
 
 
 MAX_MEMBERS = 200_000
-"""Files, directories and links in one archive."""
+"""The most files, directories and links in one archive."""
 ENTRY_BYTES = 4_096
-"""The least that a team's fetched file or directory counts. Its project quota applies only after the fetch."""
+"""The least size that a team's fetched file or directory counts towards its disk limit. Its project quota applies only
+after the fetch.
+"""
 
 
 def _refuse_workdir(_uri: Uri, _framework_id: FrameworkId, _directory: Path, _cancelled: threading.Event) -> Opened:
@@ -237,7 +241,9 @@ def _refuse_workdir(_uri: Uri, _framework_id: FrameworkId, _directory: Path, _ca
 
 
 class Sources(NamedTuple):
-    """An agent's means and rules for fetching."""
+    """An agent's configuration for fetching a task's files: its download cache, and the rules for which files and
+    networks may be used.
+    """
 
     downloads: Downloads = Downloads()
     shared_roots: tuple[str, ...] | None = None
@@ -275,6 +281,7 @@ class Sources(NamedTuple):
 
 
 DEFAULT_SOURCES = Sources()
+"""The sources of a fetch whose caller names none."""
 
 
 def source_of(uri: Uri) -> Path:

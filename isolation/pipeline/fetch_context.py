@@ -1,4 +1,4 @@
-"""Connects a thread that fetches with the loop, which shows the progress and may cancel the fetch.
+"""The context that connects a fetching thread with the event loop, which shows the progress and may cancel the fetch.
 
 The context travels in a context variable, so the isolators and sources on the way need not know of it.
 """
@@ -18,22 +18,27 @@ from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.fetching import Progress
 
 FIRST_PAUSE_S = 0.5
+"""The first pause of the exponential back-off between attempts of a fetch."""
 MAX_PAUSE_S = 10.0
+"""The longest pause of the back-off between attempts of a fetch."""
 MAX_RETRY_AFTER_S = 60.0
 """The longest pause that a server can ask for."""
 STALL_TIMEOUT_S = ContainerSettings().fetcher_stall_timeout_ms / 1_000
+"""The default time without progress after which a fetch is given up."""
 
 T = TypeVar("T")
 
 
 class FetchContext:
-    """The fetches of one launch, one after the other, or one pull."""
+    """The progress, retries and cancellation of one image pull, or of one launch's fetches, which run one after the
+    other.
+    """
 
     def __init__(self, stall_timeout_s: float) -> None:
         self.stall_timeout_s = stall_timeout_s
         self.cancelled = threading.Event()
         self.progress: Progress | None = None
-        """That of the fetch that runs."""
+        """The progress of the running fetch."""
         self._turns: tuple[threading.Semaphore, ...] = ()
         self._aborts: list[Callable[[], None]] = []
 

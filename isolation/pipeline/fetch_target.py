@@ -19,11 +19,13 @@ from mesos_actor.isolation.images.tar import ByteSource
 from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst")
+"""The suffixes of file names that are unpacked as tar archives."""
 ZIP_ENDINGS = (".zip",)
+"""The suffixes of file names that are unpacked as zip archives."""
 _ZIP_MAGIC = (b"PK\3\4", b"PK\5\6")
 _CHUNK_BYTES = 1 << 20
 _KEPT_MODE = 0o775
-"""No set-user-ID bits, and nothing that every user of the host could change."""
+"""The mode bits that a fetched file keeps: no set-user-ID bits, and no write permission for every user of the host."""
 _MAX_TIME_S = 1 << 40
 _RESERVED_NAMES = ("stdout", "stderr")
 
@@ -42,9 +44,11 @@ def _check_name(parts: Parts) -> None:
 
 
 class FetchTarget:
-    """Writes into the directory `sandbox`. `left_bytes`: the remaining write budget. `check` raises if the fetch is
-    cancelled. `owner`: uid and gid of new files; None: our own. `entry_bytes`: the least that a file, directory or link
-    takes of the budget. Use as a context manager. Methods raise FetchError, or OSError for disk errors."""
+    """Writes fetched files into the directory `sandbox`, within a budget of bytes. `left_bytes`: the remaining write
+    budget. `check` raises if the fetch is cancelled. `owner`: uid and gid of new files; None: our own. `entry_bytes`:
+    the least that a file, directory or link takes of the budget. Use as a context manager. Methods raise FetchError, or
+    OSError for disk errors.
+    """
 
     def __init__(
         self,

@@ -28,21 +28,28 @@ from mesos_actor.isolation.images.tar import ByteSource
 from mesos_actor.runtime.own_python import own_python, with_packages
 
 MAX_SECONDS = 1_800
-"""The CPU time limit. Also the wall-clock limit, apart from the time in which a stream is still being piped in."""
+"""The CPU time limit of a helper process. Also the wall-clock limit, apart from the time in which a stream is still
+being piped in.
+"""
 NICENESS = 15
+"""The default nice value of a helper process."""
 MAX_FETCHED_BYTES = 16 << 30
-"""The most that is fetched into one sandbox, whatever the task's `disk`."""
+"""The most bytes that are fetched into one sandbox, whatever the task's `disk`."""
 TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
-"""The HTTP answers that mean SourceAway."""
+"""The HTTP statuses that mean a temporary error (SourceAway)."""
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18
 _PIPE_BYTES = 1 << 20
 _MALLOC_SETTINGS = {"MALLOC_TRIM_THRESHOLD_": str(16 << 20), "MALLOC_MMAP_THRESHOLD_": str(4 << 20)}
-"""Without these, glibc returns each large buffer to the kernel, which must then clear new pages for the next."""
+"""The environment variables that tune a helper's malloc. Without these, glibc returns each large buffer to the kernel,
+which must then clear new pages for the next.
+"""
 
 
 class FetchError(Exception):
-    """A URI or an image's layer cannot be fetched or unpacked. `full`: because a disk was full."""
+    """The error raised when a URI or an image's layer cannot be fetched or unpacked. `full`: because a disk
+    was full.
+    """
 
     def __init__(self, text: str, full: bool = False) -> None:
         super().__init__(text)
@@ -50,11 +57,13 @@ class FetchError(Exception):
 
 
 class TooLarge(FetchError):
-    """A bound is exceeded, so a repeat would fail too."""
+    """The error raised when a fetch exceeds a bound, so that a repeat would fail too."""
 
 
 class SourceAway(FetchError):
-    """A temporary error, after which a repeat may succeed. `retry_after_s` is the pause that the server asks for."""
+    """A temporary error of a download or pull, after which a repeat may succeed. `retry_after_s` is the pause that the
+    server asks for.
+    """
 
     def __init__(self, text: str, retry_after_s: float = 0) -> None:
         super().__init__(text)

@@ -1,4 +1,4 @@
-"""Tells `status` that this host copies an image for each task, and why."""
+"""Reports to `status` that this host copies an image for each task instead of mounting it, and why."""
 
 from __future__ import annotations
 
@@ -7,12 +7,15 @@ from mesos_actor.protocol.messages.containers import ReportCondition
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 
 CONDITION = "image-copies"
+"""The name of the host's condition that reports copied images."""
 SHOWN_US = 3_600_000_000
 """How long the condition outlasts the last copy. Short tasks suffer most, and are gone when somebody looks."""
 
 
 class ImageCopies:
-    """Keeps the host's condition. Use only on the loop's thread."""
+    """Raises and clears the host's condition that says that images are copied for each task. Use only on the loop's
+    thread.
+    """
 
     def __init__(self, outlet: Outlet) -> None:
         self._outlet = outlet

@@ -1,4 +1,4 @@
-"""Tells a containerizer whether the cluster still counts on a launch. Pure.
+"""Checks the agent's lease before a launch starts, so that a launch which the cluster has given up never runs. Pure.
 
 A launch can wait for any time: for the agent's records, a fetch, a pull or a path. Its task may have run elsewhere by
 then, and a second start could overwrite the output on a shared file system. So each containerizer asks here as late as
@@ -12,7 +12,9 @@ from mesos_actor.protocol.messages.containers import LaunchContainer, Lease
 
 
 class Leases:
-    """The newest lease that the agent has sent, in a launch or in a RenewLease."""
+    """Keeps the newest lease that the agent has sent, in a launch or in a RenewLease, and checks launches
+    against it.
+    """
 
     def __init__(self) -> None:
         self.newest: Lease | None = None

@@ -1,4 +1,4 @@
-"""Lets a task on the host's files see itself as a task in an image does: its own cgroup, and an account with its home.
+"""Gives a task without an image what a task in an image sees: its own cgroup, and an account with its home.
 
 Both are volumes (confinement/entry.py).
 """
@@ -17,6 +17,7 @@ from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT, UNSHARE_
 from mesos_actor.isolation.pipeline.isolator import Contribution
 
 PASSWD = "/etc/passwd"
+"""The path of the host's file of accounts."""
 _ALL_CAPABILITIES = (1 << 63) - 1
 _HOME_FIELD = 5
 
@@ -38,7 +39,7 @@ def with_own_cgroup(added: Contribution) -> Contribution:
 
 
 def _with_volume(added: Contribution, source: str, target: str, version: str) -> dict[str, Any]:
-    """The job's own volumes come later, and so may cover this one."""
+    """Return the confinement with a further volume. The job's own volumes come later, and so may cover this one."""
     volume = {"source": source, "within": "", "target": target, "read_only": True, "version": version}
     return {**added.confine, "volumes": [volume, *added.confine.get("volumes", ())]}
 
@@ -55,7 +56,9 @@ def passwd_with_home(passwd: bytes, owner: Owner, home: str) -> bytes:
 
 
 class AccountFiles:
-    """Keeps in `directory` a copy of the host's `passwd` for each home that the agent provides. Thread-safe."""
+    """Keeps in `directory` a copy of the host's /etc/passwd for each home directory that the agent provides.
+    Thread-safe.
+    """
 
     def __init__(self, directory: Path, passwd: str = PASSWD) -> None:
         self._directory = directory

@@ -22,10 +22,11 @@ _FLAGS = struct.Struct("I")
 TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
 """Directory -> its name in the sandbox, where the task's disk limit counts it."""
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
-"""Where a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""
+"""The path at which a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""
 RESOLVER = "/etc/resolv.conf"
+"""The path of the DNS resolver's configuration."""
 LONG_NAME = 50
-"""Ids up to this many characters are never shortened (255 bytes, minus the digest, at 4 bytes per character)."""
+"""The longest id, in characters, that is never shortened (255 bytes, minus the digest, at 4 bytes per character)."""
 
 
 def directory_name(field: str, name: str) -> str:
@@ -51,7 +52,7 @@ def sandboxes_of(work_dir: Path) -> Path:
 
 
 def roots_of(work_dir: Path) -> Path:
-    """Has a directory for each container with an image."""
+    """Return the directory that has a subdirectory for each container with an image."""
     return work_dir / "roots"
 
 

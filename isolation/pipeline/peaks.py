@@ -1,4 +1,4 @@
-"""The peak of the memory that a container holds (memory_use.py).
+"""Estimates the peak of the memory that a container holds (memory_use.py).
 
 The kernel keeps no such peak, and samples miss a short spike. So the peak is the largest of three figures:
 
@@ -22,27 +22,29 @@ from mesos_actor.protocol.messages.containers import ContainerExited, Usage
 from mesos_actor.protocol.messages.values import Statistics
 
 MAPPING_STEP_BYTES = 32 << 20
-"""A process that has mapped this much more since the last sample is taken to be going through a data set."""
+"""The growth of a process's mapped files between two samples that is taken to mean that it reads through a data set."""
 MIN_FAULTED_PART = 0.9
-"""One fault maps many pages of a file. So a peak with fewer faults than this part of its pages was of mapped files."""
+"""The ratio of page faults to pages below which a peak counts as one of mapped files. One fault maps many pages of a
+file.
+"""
 STORED_STEP_BYTES = 1 << 20
-"""A smaller change is not worth a write."""
+"""The smallest change of a peak that is written to disk."""
 
 
 class CgroupPeak(Struct, frozen=True):
-    """A cgroup's peak with its cache, and what tells the two apart."""
+    """A cgroup's peak memory including the page cache, with the figures that separate the cache from the rest."""
 
     charged_bytes: int
-    """0 before Linux 5.19."""
+    """The peak including the cache; 0 before Linux 5.19."""
     memory: CgroupMemory
     disk_io_bytes: int = 0
     has_reached_limit: bool = False
     has_run_out: bool = False
-    """At its limit, no cache was left to take back."""
+    """Whether the cgroup has reached its limit with no cache left to reclaim."""
 
 
 class Reading(Struct, frozen=True, kw_only=True):
-    """What the kernel tells about a container's past, at a sample or at the exit. 0: not known."""
+    """The kernel's figures about a container's past memory use, read at a sample or at the exit. 0: not known."""
 
     process_peak_bytes: int = 0
     mapped_bytes: int | None = None
@@ -52,6 +54,7 @@ class Reading(Struct, frozen=True, kw_only=True):
 
 
 NO_READING = Reading()
+"""A reading in which nothing is known."""
 
 
 class Sample(Struct, frozen=True):
@@ -62,7 +65,7 @@ class Sample(Struct, frozen=True):
 
 
 class Peak(Struct, frozen=True):
-    """The largest figures of a container so far."""
+    """The largest memory figures of a container so far."""
 
     container_id: ContainerId
     held_bytes: int = 0
@@ -92,7 +95,9 @@ def raise_peak(peak: Peak, held_bytes: int, reading: Reading) -> Peak:
 
 
 def _most_cache_bytes(cgroup: CgroupPeak, file_io_bytes: int) -> int:
-    """The cache of a deleted file is gone, but the file was once read or written."""
+    """Return the most page cache that the cgroup can have had. The cache of a deleted file is gone, but the file was
+    once read or written.
+    """
     memory = cgroup.memory
     ever_cached_bytes = max(file_io_bytes, cgroup.disk_io_bytes, memory.cache_bytes + memory.reclaimed_bytes)
     if cgroup.has_reached_limit:  # what was reclaimed there has only made space for other pages
@@ -105,8 +110,9 @@ def _steps(peak: Peak) -> list[int]:
 
 
 class Peaks:
-    """The peaks of a containerizer's containers. They are stored in `directory`, and so outlast the agent. A container
-    that was never sampled costs no file. Use it only on the loop."""
+    """Tracks the peak memory of a containerizer's containers. They are stored in `directory`, and so outlast the agent.
+    A container that was never sampled costs no file. Use it only on the loop.
+    """
 
     def __init__(self, directory: Path, log: Callable[..., None]) -> None:
         self._records = ContainerRecords(directory, Peak)

@@ -1,4 +1,6 @@
-"""Looks whether a task's ports are free on the host. A program that listens on one would answer the task's probes."""
+"""Checks whether a task's TCP ports are free on the host. A program that listens on one would answer the
+task's probes.
+"""
 
 from __future__ import annotations
 

@@ -56,9 +56,13 @@ from mesos_actor.protocol.messages.values import Command, ContainerSpec
 from mesos_actor.protocol.validation.network import BRIDGE
 
 MAX_QUICK_FILES = 4
+"""The most files that came with a launch and are written without a thread."""
 MAX_QUICK_FILE_BYTES = 64 << 10
+"""The largest file that came with a launch and is written without a thread."""
 MIN_PIDS_FOR_REUSE = 32
-"""A runner counts as one of its task's processes for a moment, which a task with a lower limit could notice."""
+"""The lowest process limit with which a task may reuse a container. A runner counts as one of its task's processes for
+a moment, which a task with a lower limit could notice.
+"""
 
 
 def _needs_fetcher(launch: LaunchContainer) -> bool:
@@ -122,7 +126,9 @@ def queue_of(launch: LaunchContainer) -> str:
 
 
 class Sandbox(msgspec.Struct, frozen=True):
-    """The sandbox's path and owner (None for the agent's own user), and the state of that owner's home."""
+    """A container's sandbox directory: its path, its owner (None for the agent's own user), and the state of that
+    owner's home.
+    """
 
     path: str
     owner: Owner | None
@@ -130,7 +136,9 @@ class Sandbox(msgspec.Struct, frozen=True):
 
 
 class Preparation:
-    """Prepares launches. `executor_environment` returns what a custom executor needs to connect and authenticate."""
+    """Prepares containers for their launch: sandbox, fetched files, isolators, and the program for the launcher.
+    `executor_environment` returns what a custom executor needs to connect and authenticate.
+    """
 
     def __init__(
         self,
@@ -338,7 +346,9 @@ def _explain_missing(owner: Owner) -> str:
 
 
 def _user_on_host(command: Command) -> str:
-    """Empty for the agent's own user, and for a container, whose user is in `confine`. Raises CommandError."""
+    """Return the user as whom the launcher starts the command. Empty for the agent's own user, and for a container,
+    whose user is in `confine`. Raises CommandError.
+    """
     if command.container is None and owner_of(command.user) is not None:
         return command.user
     return ""

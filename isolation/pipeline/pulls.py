@@ -1,4 +1,4 @@
-"""The pulls that run on an agent, and who waits for each. A waiter holds no thread.
+"""Tracks the image pulls that run on an agent, and who waits for each. A waiter holds no thread.
 
 Launches share a pull if they would ask the same source with the same rights. All of them get the pull's outcome. Pulls
 of different images share their common layers in the store (images/layer_fetches.py).
@@ -22,11 +22,11 @@ from mesos_actor.protocol.messages.containers import FetchState, FindDigest, Ima
 from mesos_actor.protocol.ports import Outlet
 
 PULLS_PER_TENANT = 8
-"""At a time. Further pulls wait for their turn."""
+"""The most image pulls of one tenant that run at a time. Further pulls wait for their turn."""
 LINGER_US = 10_000_000
-"""A pull outlasts its last waiter by this time, so that a task that is placed again finds the pull running."""
+"""How long a pull outlasts its last waiter, so that a task that is placed again finds the pull running."""
 REQUEST_TIMEOUT_US = 60_000_000
-"""The leader no longer waits for a pull if it has not repeated its request for this long."""
+"""The time without a repeat of its request after which the leader no longer counts as waiting for a pull."""
 
 Then = Callable[[IsolatorError | None], None]
 
@@ -70,7 +70,9 @@ class _Pull:
 
 
 class Pulls:
-    """Use it on the loop. `pull_image` blocks until a launch's image is in the store."""
+    """Runs an agent's image pulls, and lets launches share them. Use it on the loop. `pull_image` blocks until a
+    launch's image is in the store.
+    """
 
     def __init__(
         self, outlet: Outlet, pull_image: Callable[[LaunchContainer], None], new_context: Callable[[], FetchContext]
@@ -112,7 +114,7 @@ class Pulls:
         then(IsolatorError("fetch", "the pull was cancelled"))
 
     def report(self, container_id: ContainerId) -> FetchReport | None:
-        """Return how the pull stands for which the container waits, if any."""
+        """Return the progress of the pull for which the container waits, if any."""
         pull = self._awaited.get(container_id)
         if pull is None:
             return None
@@ -153,7 +155,7 @@ class Pulls:
             self._outlet.log("pull_cancelled", image=pull.key.image)
 
     def _work(self, pull: _Pull, launch: LaunchContainer) -> IsolatorError | None:
-        """Runs on a thread."""
+        """Pull the image. Runs on a thread."""
         pull.has_begun = True
         try:
             with pull.context.entered(), cancelled_by(pull.context.cancelled):

@@ -33,7 +33,9 @@ _CONTEXT_VERSION = 1
 
 
 class ExecContext(msgspec.Struct, frozen=True):
-    """The parts of a Contribution (isolator.py) that apply to every process of the container."""
+    """The environment and confinement of a container that its exec sessions get too: a part of a Contribution
+    (isolator.py).
+    """
 
     defaults: Mapping[str, str] = {}
     env: Mapping[str, str] = {}
@@ -48,7 +50,9 @@ _REPLACE = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
 
 
 class ExecContexts:
-    """The contexts of one agent. Thread-safe. Every method raises OSError."""
+    """The files in which one agent stores its containers' environment and confinement for exec sessions. Thread-safe.
+    Every method raises OSError.
+    """
 
     def __init__(self, work_dir: Path) -> None:
         self._directory = f"{work_dir}/exec"  # no Path: it would cost each private task more than its file
@@ -104,7 +108,7 @@ K = TypeVar("K", int, str)
 R = TypeVar("R", bound=msgspec.Struct)
 
 MAX_RECORD_BYTES = 1 << 20
-"""Larger records are rejected."""
+"""The largest record of a container; larger ones are rejected."""
 _DIGEST_CHARACTERS = 32
 _NEW = ".new"
 _MAGIC = b"mactcnt\n"
@@ -154,15 +158,16 @@ class Inventory(Generic[K]):
 
 
 class Assigned(msgspec.Struct, frozen=True):
-    """Records the names of the host resources assigned exclusively to a container."""
+    """A stored record of the host resources that are assigned exclusively to a container, by their names."""
 
     container_id: ContainerId
     names: tuple[str, ...]
 
 
 class ContainerRecords(Generic[R]):
-    """Records of type `kind` in `directory`, which `start` creates. Each record contains its container's id. `beside`
-    lists the suffixes, including the dot, of companion files."""
+    """A store of one record of the type `kind` for each container, as files in `directory`, which `start` creates. Each
+    record contains its container's id. `beside` lists the suffixes, including the dot, of companion files.
+    """
 
     def __init__(self, directory: Path, kind: type[R], beside: tuple[str, ...] = ()) -> None:
         self._directory = str(directory)
@@ -170,7 +175,7 @@ class ContainerRecords(Generic[R]):
         self._decoder = msgspec.msgpack.Decoder(kind)
 
     def start(self) -> None:
-        """Raises OSError."""
+        """Create the directory. Raises OSError."""
         Path(self._directory).mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def read(self) -> Iterator[R]:

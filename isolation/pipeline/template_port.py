@@ -1,4 +1,4 @@
-"""The port `templates`: has a task's templates rendered in a helper process, and replaces its files."""
+"""The port `templates`: renders a task's file templates in a helper process, and replaces the task's files."""
 
 from __future__ import annotations
 
@@ -26,8 +26,11 @@ from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: dict[type[Message], Sender] = {RenderTemplates: Sender.PORT}
+"""The messages that this port accepts, and who may send each."""
 MAX_WAIT_S = 30
+"""The wall-clock limit for rendering a task's templates."""
 NOBODY = 65_534
+"""The id of the user and group `nobody`, as whom a root agent renders templates."""
 _PROGRAM = "from mesos_actor.isolation.pipeline.template_process import main; main()"
 
 
@@ -79,7 +82,9 @@ def _replace_files(sandbox: str, launch: LaunchContainer, texts: tuple[str, ...]
 
 
 class TemplatesPort(BasePort):
-    """Answers RenderTemplates. The agent has at most one open for each task, and each tenant has its own threads."""
+    """The port (I/O adapter) that renders tasks' file templates, in answer to RenderTemplates. The agent has at most
+    one open request for each task, and each tenant has its own threads.
+    """
 
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()

@@ -15,11 +15,13 @@ from jinja2.sandbox import ImmutableSandboxedEnvironment
 from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, request_of
 
 NAMES = ("port", "host", "copy", "service", "env")
-"""What a template sees."""
+"""The variables that a template can use."""
 MAX_RENDERED_CHARS = 1 << 20
-"""Of all templates of a command together."""
+"""The most characters that all templates of a command may produce together."""
 MAX_MEMORY_BYTES = 128 << 20
+"""The data memory limit of the helper that renders templates."""
 MAX_CPU_S = 2
+"""The processor time limit for rendering a command's templates."""
 
 
 class _Instances(list[dict[str, Any]]):

@@ -34,16 +34,18 @@ MAX_WAITING = 4
 """Maximum pending MeasureContainers requests. Further ones get an empty reply."""
 
 MAX_DOUBLE_BYTES = 4 << 20
-"""If at most this much can have been counted twice, nobody looks which pages a container's processes share."""
+"""The most memory that may be counted twice without a check of which pages a container's processes share."""
 PAUSE_FACTOR = 50
-"""The pause after such a look is this many times its CPU time."""
+"""The pause after a check of shared pages, as a multiple of the check's CPU time."""
 
 Measure = Callable[[Mapping[ContainerId, int], int], list[Sample]]
-"""Takes the main process of each container, and the time. Blocks. Raises OSError."""
+"""A function that measures containers, given the main process of each and the time. Blocks. Raises OSError."""
 
 
 class Measurements:
-    """Answers MeasureContainers on `threads`. `refine` adds what else is known about a container's usage."""
+    """Answers the agent's requests for the resource usage of containers (MeasureContainers), on `threads`. `refine`
+    adds what else is known about a container's usage.
+    """
 
     def __init__(
         self,
@@ -92,7 +94,7 @@ class _TreeMemory(NamedTuple):
 
 
 class ProcessTrees:
-    """Measures containers by their processes. An idle process costs one read. Thread-safe."""
+    """Measures the resource usage of containers by their process trees. An idle process costs one read. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

@@ -88,7 +88,9 @@ def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str
 
 
 def close_directories() -> None:
-    """Close-on-exec is too late: the program's own path could lead through /proc/self/fd to a hidden directory."""
+    """Close all descriptors of directories. Close-on-exec is too late: the program's own path could lead through
+    /proc/self/fd to a hidden directory.
+    """
     for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208
         with contextlib.suppress(OSError):  # the listing's own descriptor is closed already
             if stat.S_ISDIR(os.fstat(descriptor).st_mode):

@@ -55,7 +55,9 @@ def _send_copy(parent: socket.socket) -> NoReturn:
 
 
 def _is_forbidden_by_host(number: int) -> bool:
-    """False for an error that a task can cause, for example by using up the namespaces."""
+    """Whether the error means that the host forbids user namespaces. False for an error that a task can cause, for
+    example by using up the namespaces.
+    """
     if number == errno.ENOSPC:
         return int(read("/proc/sys/user/max_user_namespaces")) == 0
     return number in (errno.EPERM, errno.EACCES, errno.EINVAL)

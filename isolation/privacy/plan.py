@@ -1,4 +1,4 @@
-"""Adds a launch's secrets and, for a private launch, the hiding of the agent's directories to its contribution.
+"""Plans a launch's privacy: adds the mounts of its secrets and, for a private launch, hides the agent's directories.
 
 A team's task without an image also gets a /tmp, /var/tmp and /proc that show no other task. `confine` has the fields of
 confinement/entry.py, and `kept` the task's own directories.
@@ -35,12 +35,16 @@ from mesos_actor.protocol.validation import capabilities
 _EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
 _DEVICE_DIRECTORIES = ("/dev", "/dev/mapper")
 _SETTLED_NS = 2_000_000_000
-"""File times are coarse, so a directory that changed more recently may change again and keep its time."""
+"""The age from which on a directory's modification time can be trusted. File times are coarse, so a directory that
+changed more recently may change again and keep its time.
+"""
 
 
 def _view_of_agents_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str]) -> dict[str, Any]:
-    """For a task of root or of the agent's user. It gets a pid namespace: `hidepid` cannot be mounted in a user
-    namespace without one, and would hide the task from its own checks, which have other Landlock domains."""
+    """Return the confinement for a task of root or of the agent's user. It gets a pid namespace: `hidepid` cannot be
+    mounted in a user namespace without one, and would hide the task from its own checks, which have other Landlock
+    domains.
+    """
     if "/sys" not in (read_only := confine.get("read_only_paths", ())):  # that user owns the files of all cgroups
         confine = confine | {"read_only_paths": [*read_only, "/sys"]}
     if not confine.get("proc") and _may_replace_proc():
@@ -121,7 +125,9 @@ def _program() -> tuple[str, ...]:
 
 @functools.cache
 def _may_replace_proc() -> bool:
-    """False if a container around the agent covers parts of /proc. A new one would fail, or uncover them."""
+    """Whether a task can get a new /proc. False if a container around the agent covers parts of /proc. A new one would
+    fail, or uncover them.
+    """
     lines = Path("/proc/self/mountinfo").read_text(errors="replace").splitlines()
     points = (line.split(" ")[4] for line in lines)
     return not any(point.startswith("/proc/") and point not in _EMPTY_MOUNT_POINTS for point in points)
@@ -130,7 +136,9 @@ def _may_replace_proc() -> bool:
 SECRETS_INSIDE = "/run/secrets"
 """The directory of the secrets in a container with an image, as in Docker."""
 ROOT_CAPABILITIES = capabilities.mask_of("root", set(capabilities.DOCKER) - {"MKNOD"})
-"""None of them can remove a mount, trace a process or read a disk."""
+"""The capabilities that an otherwise unconfined private task of root keeps. None of them can remove a mount, trace a
+process or read a disk.
+"""
 
 
 def with_privacy(

@@ -1,4 +1,4 @@
-"""Finds out, by a trial in a new process, which means of privacy this host allows the agent."""
+"""Tests in a new process which means of hiding tasks from each other this host allows the agent."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from typing import Any
 from mesos_actor.runtime.own_python import own_python, with_packages
 
 TIMEOUT_S = 10.0
+"""The timeout of a trial process."""
 
 
 def hiding_error(directory: Path) -> str:

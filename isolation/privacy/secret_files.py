@@ -37,7 +37,7 @@ _FOR_ALL_USERS = "files"
 
 
 class SecretFiles:
-    """The secrets on one agent. Thread-safe. Every method raises OSError."""
+    """Stores the secrets of one agent's containers as files in memory. Thread-safe. Every method raises OSError."""
 
     def __init__(self, work_dir: Path) -> None:
         self._link = work_dir / "secrets"
@@ -120,8 +120,10 @@ class SecretFiles:
 
 
 class PrivacyCleanup:
-    """Wraps a containerizer. It is no isolator, because an agent with isolators cleans up every task on a thread.
-    `trusts_clients`: a launch that only prefers to be private is not."""
+    """A wrapper of a containerizer that decides which launches are private, and removes their secrets when the agent
+    forgets them. It is no isolator, because an agent with isolators cleans up every task on a thread. `trusts_clients`:
+    a launch that only prefers to be private is not.
+    """
 
     def __init__(self, containerizer: Containerizer, work_dir: Path, trusts_clients: bool = False) -> None:
         self._work_dir = work_dir

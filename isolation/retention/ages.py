@@ -1,4 +1,4 @@
-"""Knows since when each sandbox has been out of use, without examining all sandboxes at each collection.
+"""Tracks since when each sandbox has been out of use, without examining all sandboxes at each garbage collection.
 
 A scan **stamps** each sandbox that it finds out of use for the first time, and age counts from the stamp. So it does
 not matter how a task has ended, what the task did to its files' times, or which release has run it, and a task's end
@@ -28,18 +28,21 @@ from mesos_actor.protocol.ids import ContainerId
 MAX_REMEMBERED = 50_000
 """Limit on the sandboxes that a scan remembers, at about 250 bytes each."""
 SCANNED_PER_COLLECTION = 200
-"""A scan serves one more collection for each this many directories, so the average cost does not grow with them. The
-next finds what was in use or could not be removed, and corrects the count."""
+"""The number of scanned directories for which a scan serves one more collection, so that the average cost does not grow
+with them. The next scan finds what was in use or could not be removed, and corrects the count.
+"""
 
 
 class Stamp(NamedTuple):
+    """The time at which a scan first found a sandbox out of use, from which the sandbox's age counts."""
+
     ended_s: float
     changed_s: float
     """The directory's last change, which only orders the sandboxes that one scan has stamped."""
 
 
 class EndedSandbox(NamedTuple):
-    """Sorts oldest first."""
+    """The sandbox of an ended container, with the time since which it is out of use. Sorts oldest first."""
 
     stamp: Stamp
     path: str
@@ -73,7 +76,9 @@ def _write_stamps(file: Path, stamps: dict[str, Stamp]) -> None:
 
 
 class SandboxAges:
-    """The sandboxes of ended containers. Use it on one thread. `on_error` is told of stamps that cannot be saved."""
+    """Tracks the ages of ended containers' sandboxes, for garbage collection. Use it on one thread. `on_error` is told
+    of stamps that cannot be saved.
+    """
 
     def __init__(self, work_dir: Path, on_error: Callable[[str], None]) -> None:
         self.count = 0

@@ -1,4 +1,4 @@
-"""Deletes sandboxes when their time is over, and makes space on a full disk.
+"""The garbage collector of sandboxes: deletes them when they expire, and frees space on a full disk.
 
 Deletions by age are throttled, because thousands at once halve the launch rate on ext4.
 """
@@ -30,12 +30,15 @@ from mesos_actor.protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, A
 MAX_DELETIONS = 10_000
 """Maximum sandboxes deleted per CollectGarbage; the next request continues."""
 DELETIONS_PER_S = 100
+"""The rate at which expired sandboxes are deleted, unless there is a backlog."""
 MAX_PAUSES_S = 10.0
-"""The pauses of one collection in all. A backlog goes faster, or a busy agent would fill its disk."""
+"""The longest total of the pauses in one collection. A backlog goes faster, or a busy agent would fill its disk."""
 MAX_ERRORS = 100
+"""The most recent failures that are kept for the log."""
 HEADROOM_PAUSE_S = 3_600
-"""If other programs' files take the headroom, the sandboxes are not measured again for this long."""
+"""How long the sandboxes are not measured again if other programs' files take the headroom."""
 EVERYTHING_BYTES = 1 << 62
+"""A size that is larger than any disk, and so stands for everything."""
 
 ShrinkCache = Callable[[int], bool]
 """Deletes unused entries of a cache until so many bytes are freed. Returns whether any went. Raises OSError."""
@@ -51,7 +54,9 @@ def _names_of(ids: Iterable[str]) -> dict[str, str]:
 
 
 class Collector:
-    """Its methods block, and must run on one thread. `caches` are shrunk in their order."""
+    """The garbage collector that deletes old sandboxes, and shrinks caches on a full disk. Its methods block, and must
+    run on one thread. `caches` are shrunk in their order.
+    """
 
     def __init__(self, work_dir: Path, is_live: Callable[[ContainerId], bool], caches: Sequence[ShrinkCache]) -> None:
         self.removals = Removals()

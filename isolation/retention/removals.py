@@ -12,7 +12,9 @@ _FILES = TombstoneFiles("removed-sandboxes", "<IB11x")  # 32 bytes with the key,
 
 
 class Removals:
-    """One thread may change it, while any thread reads. Sandboxes are named by their paths."""
+    """The record of when and why sandboxes were removed. One thread may change it, while any thread reads. Sandboxes
+    are named by their paths.
+    """
 
     def __init__(self) -> None:
         self._unsaved: dict[str, tuple[int, bool]] = {}

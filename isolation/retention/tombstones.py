@@ -16,13 +16,18 @@ from mesos_actor.isolation.disk.sync import sync_tree
 from mesos_actor.isolation.inside import closed_after
 
 BUCKETS = 64
+"""The number of files over which the records of one kind are spread by their hash."""
 MAX_BUCKET_BYTES = 512 << 10
-"""A full file replaces its predecessor. So at least the last million records of a kind are kept, in at most 64 MiB."""
+"""The size at which a file of records is full. A full file replaces its predecessor. So at least the last million
+records of a kind are kept, in at most 64 MiB.
+"""
 _KEY_BYTES = 16
 
 
 class TombstoneFiles:
-    """The records in `folder` of the work directory. Each holds numbers in the `layout` of the module `struct`."""
+    """The files in `folder` of the work directory that hold small records about removed sandboxes. Each holds numbers
+    in the `layout` of the module `struct`.
+    """
 
     def __init__(self, folder: str, layout: str) -> None:
         self._folder = folder

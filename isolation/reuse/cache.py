@@ -1,4 +1,6 @@
-"""The launcher's reused containers: when one is made, which task it runs, and when it ends. Times are monotonic."""
+"""The launcher's cache of reusable containers: decides when one is made, which task it runs, and when it ends. Times
+are monotonic.
+"""
 
 from __future__ import annotations
 
@@ -26,20 +28,24 @@ from mesos_actor.isolation.reuse.terms import (
 )
 
 SHORT_S = 1.0
-"""A task is short if it ends within this time. A container waits as long for the next one."""
+"""The time within which a task must end to count as short. A container waits as long for the next one."""
 MAX_AGE_S = 30.0
-"""An older container takes no further task, so that a change of its user's groups takes effect."""
+"""The age from which on a container takes no further task, so that a change of its user's groups takes effect."""
 PRICE = 4
-"""The short tasks that must have ended for each container that is made. It takes two forks instead of one, which
-a job whose tasks all leave traces must not pay every time."""
+"""The number of short tasks that must have ended for each reusable container that is made. Making one takes two forks
+instead of one, which a job whose tasks all leave traces must not pay every time.
+"""
 MAX_CREDIT = 16 * PRICE
+"""The most ended short tasks of one kind that are counted towards new containers."""
 MAX_KEYS = 256
+"""The most kinds of tasks (`key_of`) whose credit is remembered."""
 PARKED_NAME = "parked"
+"""The folder of the launcher's directory that holds the writable layers of idle containers."""
 _ANSWER_BYTES = 4_096
 
 
 class Task(NamedTuple):
-    """What a slot runs."""
+    """A task that runs in a reused container: the launcher's state for it, and its program."""
 
     container: Container
     program: Program
@@ -74,7 +80,7 @@ class _Slot:
 
 
 class ContainerCache:
-    """The reused containers of one launcher. `fileno` is readable when there are `answers`."""
+    """One launcher's pool of containers that short tasks reuse. `fileno` is readable when there are `answers`."""
 
     def __init__(self, say: Callable[[str], None]) -> None:
         self._say = say
@@ -91,7 +97,7 @@ class ContainerCache:
         self._remove_layers(self._parked)  # those of a launcher that was killed
 
     def _remove_layers(self, directory: str) -> None:
-        """They hold only mount points: a layer that a task has written to is never parked."""
+        """Remove parked layers. They hold only mount points: a layer that a task has written to is never parked."""
         if not os.access(directory, os.F_OK):
             return
 

@@ -1,4 +1,4 @@
-"""What the runner and the keeper have in common as forks of the launcher."""
+"""The code for forking the launcher that the two processes of a reused container, runner and keeper, share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a runner does as process 1 of a pid namespace.
+"""The duties of a reused container's runner as process 1 of a pid namespace.
 
 The processes have the same order as in a new container (confinement/namespaces.py), and the waiter is the main process
 of each task in turn. The task cannot outlive the runner here, so the runner outlives the launcher until its task ends.
@@ -23,7 +23,9 @@ from mesos_actor.isolation.launcher.program import Program
 
 
 class Init(PidNamespace):
-    """A pid namespace whose first process goes on as the runner. Create it in the process that becomes the waiter."""
+    """The pid namespace of a reused container, whose process 1 goes on as the runner that spawns the commands. Create
+    it in the process that becomes the waiter.
+    """
 
     def __init__(self) -> None:
         super().__init__(stop_signal=0)

@@ -47,7 +47,7 @@ def serve(first: Program, parked: str, child_pid: int, launcher: socket.socket, 
 
 
 class _Keeper:
-    """Every method raises OSError or SpawnError."""
+    """The keeper's state for one reused container. Every method raises OSError or SpawnError."""
 
     def __init__(self, first: Program, parked: str, child_pid: int, runner: socket.socket) -> None:
         self._runner = runner
@@ -75,7 +75,9 @@ class _Keeper:
         socket.send_fds(self._runner, [request], streams)
 
     def _create_streams(self, program: Program) -> list[int]:
-        """They are opened with our rights and given away, so they must be new files."""
+        """Create the files of the task's streams. They are opened with our rights and given away, so they must be new
+        files.
+        """
         sandbox = os.open(program.cwd, _DIRECTORY)
         flags = OUTPUT_FLAGS | os.O_EXCL
         streams = [os.open(name, flags, 0o644, dir_fd=sandbox) for name in (program.out, program.err)]

@@ -120,7 +120,9 @@ def _receive(keeper: socket.socket) -> tuple[bytes, list[int]]:
 
 
 def _start_on_processors(program: Program, streams: list[int], init: Init | None) -> int:
-    """posix_spawn cannot set an affinity, so the command inherits one that the runner has for a moment."""
+    """Start the command with its CPU affinity. posix_spawn cannot set an affinity, so the command inherits one that the
+    runner has for a moment.
+    """
     if not program.processors:
         return _start(program, streams, init)
 

@@ -1,4 +1,6 @@
-"""Confines a runner like its tasks, but without any task's own directories, which the keeper mounts."""
+"""Confines the runner process of a reused container like its tasks, but without any task's own directories, which the
+keeper mounts.
+"""
 
 # ruff: noqa: PTH101, PTH102, PTH103, PTH116, PTH120
 from __future__ import annotations

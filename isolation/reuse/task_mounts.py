@@ -1,4 +1,4 @@
-"""The mounts that differ between the tasks of a container. Runs in the keeper.
+"""Mounts the directories that differ between the tasks of a reused container. Runs in the keeper.
 
 Every method raises OSError or SpawnError, after which the container is unusable. Mounts and their places are held by
 descriptors, because a task can rename directories.
@@ -26,7 +26,9 @@ _CLOCK_REALTIME_COARSE = 5
 
 
 class TaskMounts:
-    """What all kinds of containers have in common. `attach` leaves descriptors open, which `detach` needs."""
+    """The base class for mounting each task's own directories in a reused container. `attach` leaves descriptors open,
+    which `detach` needs.
+    """
 
     def __init__(self, runner_pid: int) -> None:
         self._host = os.open("/proc/self/ns/mnt", os.O_RDONLY)
@@ -84,7 +86,9 @@ class _MountPoint:
 
 
 class PrivateMounts(TaskMounts):
-    """On the host's files: the sandbox and secrets within what is hidden, the cgroup, and /tmp."""
+    """The mounts of each task in a reused container without an image: the sandbox and secrets within what is hidden,
+    the cgroup, and /tmp.
+    """
 
     def __init__(self, runner_pid: int, first: Program) -> None:
         super().__init__(runner_pid)
@@ -113,7 +117,8 @@ class PrivateMounts(TaskMounts):
 
 
 class ImageMounts(TaskMounts):
-    """In an image: all volumes, among them the sandbox, the secrets and /etc/hosts, and the cgroup.
+    """The mounts of each task in a reused container with an image: all volumes, among them the sandbox, the secrets and
+    /etc/hosts, and the cgroup.
 
     The writable layer is in `parked` between tasks. Otherwise it is beside the one that the agent has prepared for
     the task, so the agent removes what the task has written, whatever happens to us.

@@ -1,4 +1,4 @@
-"""Which launches may share a container, and what its processes tell each other."""
+"""The rules for which launches may share a reused container, and the messages between that container's processes."""
 
 from __future__ import annotations
 
@@ -15,21 +15,25 @@ from mesos_actor.isolation.launcher.program import SUPERVISION_FIELDS, Program, 
 from mesos_actor.isolation.launcher.wire import pack
 
 STARTED = "started"
-"""With the pid of the task's main process."""
+"""The kind of message that reports a command's start, with the pid of the task's main process."""
 EXITED = "exited"
-"""With its exit code, and the arguments of `Container.add_usage`."""
+"""The kind of message that reports a command's exit, with its exit code and the arguments of `Container.add_usage`."""
 REFUSED = "refused"
-"""With the cause."""
+"""The kind of message that reports that a command has not run and never will, with the cause."""
 
 MAX_REQUEST_BYTES = 120 << 10
+"""The largest encoded program that is sent to a reused container."""
 RUNNER_NAME = "mesos-runner"
+"""The process name of a runner."""
 
 REUSE_FIELDS = SUPERVISION_FIELDS | {
     *("argv", "env", "cwd", "chdir", "out", "err", "output_files", "shortcut"),
     *("user", "umask", "processors", "cgroup", "confine"),
 }
-"""A program that sets any other field gets a new container. Each of these is either applied anew for every task
-(`runner._start`, `keeper`), or is the same for all tasks of a container (`key_of`)."""
+"""The fields of a `Program` that a reused container supports. A program that sets any other field gets a new container.
+Each of these is either applied anew for every task (`runner._start`, `keeper`), or is the same for all tasks of a
+container (`key_of`).
+"""
 
 _ON_HOST = frozenset(
     (
@@ -39,7 +43,9 @@ _ON_HOST = frozenset(
     )
 )
 _IN_IMAGE = _ON_HOST | {*("root", "overlay", "directories", "read_only", "sys", "dev", "shm_bytes", "output_pipes")}
-"""A launch with any other field of confinement/entry.py gets a new container, so a new field is safe by default."""
+"""The fields of a confinement that a reused container with an image supports. A launch with any other field of
+confinement/entry.py gets a new container, so a new field is safe by default.
+"""
 _NAMESPACES = frozenset(("mount", "ipc", "pid", "uts", "cgroup"))
 
 

@@ -1,4 +1,4 @@
-"""What a task can leave in its container, or change in the runner so that the next task would inherit it."""
+"""Detects what a task has left in its reused container, or changed in the runner, that the next task would inherit."""
 
 from __future__ import annotations
 
@@ -22,8 +22,9 @@ _SESSION_KEYRING = -3
 
 
 class Traces:
-    """Compares the runner and its container with their state before the first task. `directories` are descriptors of
-    further ones to watch. Raises OSError."""
+    """Detects a task's leftovers in a reused container, by comparing the runner and the container with their state
+    before the first task. `directories` are descriptors of further ones to watch. Raises OSError.
+    """
 
     def __init__(self, confine: dict[str, Any], directories: Sequence[int]) -> None:
         self._directories: list[int | str] = [*directories]

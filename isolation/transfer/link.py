@@ -1,4 +1,5 @@
-"""The two sides of a transfer. Each runs on a thread with a loop of its own, and so may wait for its disk.
+"""The sending and the receiving side of a transfer of volumes between agents. Each runs on a thread with a loop of its
+own, and so may wait for its disk.
 
 Each side makes a key pair, and learns the other's public key through the leader. The target connects to the source,
 directly or through a master, and asks for numbered frames. Frame 0 is the survey. The link may lose a frame, so the
@@ -35,17 +36,22 @@ from mesos_actor.transport.lane import LaneDialer, LaneListener
 from mesos_actor.transport.routing.routes import Routes
 
 WINDOW = MAX_WINDOW_BYTES // CHUNK_BYTES
+"""The number of latest frames that the source keeps for retransmission."""
 MAX_FRAME_BYTES = 4 * CHUNK_BYTES
+"""The largest frame that the target accepts."""
 MAX_FRAME_RECORDS = 1_000
+"""The most records in one frame."""
 NUMBER_BYTES = 8
+"""The size of a frame's number."""
 POLL_S = 0.02
+"""The interval at which a waiting side checks for changes."""
 SILENCE_S = 60.0
-"""The target gives up when no frame has come for so long."""
+"""The time without a frame after which the target gives up."""
 _SOURCE = "source"
 
 
 class Surroundings(NamedTuple):
-    """What a transfer needs of its agent."""
+    """The agent's settings and routes that a transfer of volumes needs."""
 
     host: str
     routes: Routes
@@ -55,7 +61,9 @@ class Surroundings(NamedTuple):
 
 
 class Side:
-    """The port's thread replaces `request` and sets `is_ended`; the side's own thread replaces `report`."""
+    """The state of one side, source or target, of a transfer of volumes. The port's thread replaces `request` and sets
+    `is_ended`; the side's own thread replaces `report`.
+    """
 
     def __init__(self, request: RunTransfer, volumes: Sequence[Path], surroundings: Surroundings) -> None:
         self.request = request
@@ -91,7 +99,7 @@ def _keep_newest(inbox: asyncio.Queue[bytes]) -> Callable[[bytes], None]:
 
 
 async def _next_frame(side: Side, inbox: asyncio.Queue[bytes]) -> bytes | None:
-    """None if nothing comes for a moment."""
+    """Return the next frame; None if nothing comes for a moment."""
     side.check_wanted()
     try:
         async with asyncio.timeout(POLL_S):

@@ -1,5 +1,6 @@
-"""The owners of moved files. A team's Unix user may have other ids on the new host, where its old ones may be somebody
-else's. So its ids are translated by its name, with those of its images' users. All other ids stay as they are.
+"""Translates the owners of files that are moved to another host. A team's Unix user may have other ids on the new host,
+where its old ones may be somebody else's. So its ids are translated by its name, with those of its images' users. All
+other ids stay as they are.
 """
 
 from __future__ import annotations
@@ -47,7 +48,9 @@ def describe_accounts(users: Sequence[str], ranges: IdRanges) -> Iterator[UnixAc
 
 
 class Owners:
-    """Translates the source's ids into this host's. Raises InvalidInput if the files cannot get their owners here."""
+    """Translates the user and group ids of moved files from the source host's into this host's. Raises InvalidInput if
+    the files cannot get their owners here.
+    """
 
     def __init__(self, survey: Survey, users: Sequence[str], ranges: IdRanges) -> None:
         self._users: dict[int, int] = {}

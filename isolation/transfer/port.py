@@ -1,4 +1,4 @@
-"""The port `transfers`: runs an agent's sides of the moves of volumes, and says how far they are."""
+"""The port `transfers`: runs an agent's sides of the moves of volumes, and reports their progress."""
 
 from __future__ import annotations
 
@@ -21,13 +21,17 @@ if TYPE_CHECKING:
     from mesos_actor.isolation.transfer.link import Side
 
 ACCEPTS: Mapping[type[Message], Sender] = {RunTransfer: Sender.PORT, EndTransfer: Sender.PORT}
+"""The messages that this port accepts, and who may send each."""
 HUNG_S = 600
-"""A transfer fails if one call to its disk takes so long. The last call flushes all that was written."""
+"""The duration of one call to the disk after which a transfer fails. The last call flushes all that was written."""
 MAX_ERROR_CHARS = 500
+"""The longest error text in a transfer's report."""
 
 
 class TransfersPort(BasePort):
-    """`routes()` and `low_bytes()` are the agent's, as in `Surroundings`."""
+    """The port (I/O adapter) that sends and receives volumes for an agent. `routes()` and `low_bytes()` are the
+    agent's, as in `Surroundings`.
+    """
 
     def __init__(self, work_dir: Path, routes: Callable[[], Routes], low_bytes: Callable[[], int]) -> None:
         self._work_dir = work_dir.absolute()

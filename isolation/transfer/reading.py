@@ -1,4 +1,6 @@
-"""Reads a volume that a hostile task may have filled. It follows no link, and opens no device or pipe."""
+"""Reads a volume as a stream of records for a transfer. A hostile task may have filled the volume, so no link is
+followed, and no device or pipe is opened.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +27,13 @@ from mesos_actor.isolation.transfer.records import (
 from mesos_actor.protocol.errors import InvalidInput
 
 MAX_LINK_TABLE_BYTES = 128 << 20
+"""The most memory for the paths of files that have several names."""
 LINK_ENTRY_BYTES = 250
-"""The memory for the paths of files with several names, and the cost of one beside its path."""
+"""The memory that a file with several names is counted to cost, besides its path."""
 MAX_XATTR_BYTES = 256 << 10
+"""The limit on the size of one file's extended attributes."""
 MAX_SURVEYED_OWNERS = 10_000
+"""The most distinct owners that a survey lists."""
 _HANDLE = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 
 

@@ -33,8 +33,9 @@ class _Open(NamedTuple):
 
 
 class VolumeWriter:
-    """Fills empty `volumes`, one after the other. Methods raise InvalidInput, OSError, and for absurd numbers or names
-    OverflowError, ValueError or struct.error."""
+    """Fills empty `volumes`, one after the other, from the records that another agent sends. Methods raise
+    InvalidInput, OSError, and for absurd numbers or names OverflowError, ValueError or struct.error.
+    """
 
     def __init__(self, volumes: Sequence[Path], owners: Owners) -> None:
         self._volumes = list(volumes)
@@ -145,7 +146,9 @@ class VolumeWriter:
                 self.left_out["privileged attributes"] += 1
 
     def _safe_mode(self, kind: int, mode: int, user_id: int, group_id: int) -> int:
-        """A program may lend only the rights that the team has on this host anyway."""
+        """Return the mode without unsafe set-user-ID and set-group-ID bits. A program may lend only the rights that the
+        team has on this host anyway.
+        """
         safe = mode
         if kind == stat.S_IFREG and not self._owners.is_teams_user(user_id):
             safe &= ~stat.S_ISUID

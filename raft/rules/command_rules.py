@@ -50,10 +50,13 @@ MAX_STRING_LENGTH = 255
 MAX_INFO_BYTES = 64 << 10
 """The maximum size of a FrameworkInfo."""
 RETIRED_US = 366 * 86_400 * 1_000_000
+"""How long the key of a removed agent stays retired."""
 RETIRED_EPHEMERAL_US = 3_600 * 1_000_000
-"""How long a key stays retired. An ephemeral host ends its tasks by itself after ten minutes without a master."""
+"""How long the key of a removed ephemeral agent stays retired. An ephemeral host ends its tasks by itself after ten
+minutes without a master.
+"""
 MAX_RETIRED_KEYS = 2_000
-"""Above this number, the keys that would expire first are deleted."""
+"""The most retired keys that are kept. Above this number, the keys that would expire first are deleted."""
 
 
 def entry_error(command: Command, size_bytes: int) -> str | None:
@@ -140,11 +143,13 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
 
 
 MAX_KEPT_SUBMISSION_BYTES = 4 << 10
-"""Less than a chunk, so a first chunk of this size is a whole submission."""
+"""The largest submission that counts as small, and is kept after its job's removal. It is less than a chunk, so a first
+chunk of this size is a whole submission.
+"""
 ADMISSION_PERCENT = 75
 """The part of a principal's space that new jobs may fill. The rest is for the state of its running jobs."""
 BATCH_ADMISSION_PERCENT = 70
-"""Batches stop here, in a principal's space and in everybody's, so that a service still fits."""
+"""The part of a principal's space, and of everybody's, that new batches may fill, so that a service still fits."""
 
 
 def _share_names(first: FrameworkInfo, other: FrameworkInfo) -> bool:

@@ -1,4 +1,4 @@
-"""How the registry applies the commands for invitations, keys and HTTP secrets."""
+"""The rules by which the registry applies the commands for invitations, keys and HTTP secrets."""
 
 from __future__ import annotations
 
@@ -27,23 +27,26 @@ from mesos_actor.protocol.ownership import JOB_PRINCIPAL
 from mesos_actor.raft.registry_records import Applied, NotApplied, RegistryState
 
 MAX_JOB_KEYS = 2_000
+"""The limit on the keys that are issued to jobs as their credentials."""
 MAX_INVITATIONS = 1_000
-"""When full, a spent one is forgotten."""
+"""The most invitations in the registry. At the limit, a spent one is forgotten."""
 MAX_USER_KEYS = 10_000
-"""Every agent holds them all."""
+"""The most users' keys in the registry. Every agent holds them all."""
 MAX_HTTP_SECRETS = 10_000
-"""Every gateway holds them all."""
+"""The most HTTP secrets in the registry. Every gateway holds them all."""
 MAX_SESSIONS = 10
-"""Of one user, and as many links. A further one replaces the oldest."""
+"""The most sessions that one user has on the web page, and likewise the most sign-in links. A further one replaces the
+oldest.
+"""
 MAX_EXPIRING_KEYS = 100
-"""Of one user. Whoever can sign in without an operator must not fill the registry."""
+"""The most expiring keys of one user. Whoever can sign in without an operator must not fill the registry."""
 
 
 # -- invitations and keys -------------------------------------------------------------------------------------------
 
 
 def add_invitation(state: RegistryState, _cluster: ClusterRecord, command: AddInvitation) -> Applied | NotApplied:
-    """Apply the command, or change nothing."""
+    """Add an invitation to the registry, or refuse and change nothing."""
     name = key_id(command.public)
     if name in state.invitations:
         return Applied((state.invitations[name],))
@@ -80,7 +83,7 @@ def _new_key_refusal(state: RegistryState, record: KeyRecord | InvitationRecord)
 
 
 def redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvitation) -> Applied | NotApplied:
-    """Apply the command, or change nothing."""
+    """Redeem an invitation for a key, or refuse and change nothing."""
     invitation = state.invitations.get(command.invitation_id)
     name = key_id(command.public)
     if invitation is None:
@@ -113,7 +116,7 @@ def redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvitat
 
 
 def add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobKey) -> Applied | NotApplied:
-    """Apply the command, or change nothing."""
+    """Add a job's key to the registry, or refuse and change nothing."""
     framework = state.frameworks.get(command.framework_id)
     if framework is None or framework.removed:
         return NotApplied("invalid", f"Framework {command.framework_id} has ended")
@@ -130,7 +133,7 @@ def add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobKe
 
 
 def remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKeys) -> Applied | NotApplied:
-    """Apply the command, or change nothing."""
+    """Remove keys from the registry, or refuse and change nothing."""
     name = command.name
     records: list[KeyRecord | InvitationRecord | HttpSecretRecord] = [*state.keys.values(), *state.invitations.values()]
     records += state.http_secrets.values()
@@ -170,7 +173,9 @@ def _has_live_job(state: RegistryState, key: KeyRecord) -> bool:
 
 
 def ban_key(state: RegistryState, _cluster: ClusterRecord, command: BanKey) -> Applied:
-    """Apply the command. Even a full registry takes it, since each ban needs a file that an operator has written."""
+    """Record the ban of a key. Even a full registry takes it, since each ban needs a file that an operator
+    has written.
+    """
     name = key_id(command.public)
     ended: list[AnyClusterRecord] = [*_page_secrets_of(state, command.user)]
     if same := state.keys.get(name) or state.invitations.get(name):
@@ -186,7 +191,7 @@ def ban_key(state: RegistryState, _cluster: ClusterRecord, command: BanKey) -> A
 
 
 def add_http_secrets(state: RegistryState, _cluster: ClusterRecord, command: AddHttpSecrets) -> Applied | NotApplied:
-    """Apply the command, or change nothing."""
+    """Add HTTP secrets to the registry, or refuse and change nothing."""
     new = command.new
     if new is not None and (refusal := _refusal(state, new, command.link)):
         return refusal
@@ -245,7 +250,7 @@ def _page_secrets_of(state: RegistryState, user: str) -> list[HttpSecretRecord]:
 
 
 def expire_keys(state: RegistryState, _cluster: ClusterRecord, command: ExpireKeys) -> Applied:
-    """Apply the command. What has been revoked meanwhile is passed over."""
+    """Apply the command that expires keys. Keys that were revoked meanwhile are skipped."""
     expired = tuple(replace(state.keys[name], is_expired=True) for name in command.key_ids if name in state.keys)
     for key in expired:
         state.put(key)

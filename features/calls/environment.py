@@ -1,4 +1,6 @@
-"""The Python environment of workers, of calls and of actors alike, and the command that starts a worker in it."""
+"""The Python environment of the worker processes that run calls and actors, and the command that starts a
+worker in it.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +20,23 @@ if TYPE_CHECKING:
 BUILDING = b"%"
 """First byte of the message that a worker repeats while it builds its environment; a text for the user follows."""
 REQUIREMENTS_FILE = ".requirements.gz"
+"""The file in a worker's sandbox that holds the compressed requirements of its environment."""
 MODULES_FILE = ".modules.zip"
+"""The file in a worker's sandbox that holds the archive of the program's own modules."""
 CLASS_FILE = ".executor.pickle"
-"""Of a `PythonExecutor`: a line with Python's version, and then the pickled class."""
+"""The file that holds the code of a `PythonExecutor`: a line with Python's version, and then the pickled class."""
 PLAIN = Command(())
+"""The default surroundings of a worker: an empty command, without variables, files or container."""
 
 
 class Environment(NamedTuple):
-    """By default the agent's own."""
+    """The Python environment in which a worker runs; by default the agent's own."""
 
     description: str = ""
     """The argument of `bootstrap.enter`, or with an image the interpreter in it."""
     image: str = ""
     requirements: bytes = b""
-    """Compressed with gzip. The description has their digest."""
+    """The list of packages to install, compressed with gzip. The description has its digest."""
 
     def command(self, module: str, surroundings: Command = PLAIN) -> Command:
         """Return the command that runs `module` here, with the variables, files and container of `surroundings`."""
@@ -51,7 +56,9 @@ class Environment(NamedTuple):
 
 
 def surroundings_of(task: TaskSpec) -> Command:
-    """Return all that a worker's command has from the options `task`. Raises InvalidInput for what no worker has."""
+    """Return the variables, files and container that the options `task` give a worker's command. Raises InvalidInput
+    for what no worker has.
+    """
     if any(found[1][0] != '"' for value in task.env.values() for found in variables.VARIABLE.finditer(value)):
         raise InvalidInput(f"env: a worker gets no variables replaced; write {variables.ESCAPE} for a plain {{{{")
     if relation := next((rule for rule in task.parsed_constraints("task") if rule.is_relation), None):

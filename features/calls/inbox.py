@@ -1,4 +1,4 @@
-"""Brings the parts of large values (values.py) to a worker, and decides how long they stay. Pure. The rules:
+"""A worker's download manager and cache for the parts of large values (values.py). Pure. The rules:
 
 1. A part that the host has already is not fetched. Neither is a part that another worker of the host is fetching.
 2. A sender is first asked to write into the part's file. If it cannot, its parts come in messages, under `Flow`.
@@ -44,21 +44,27 @@ from mesos_actor.protocol.flow import PATIENCE_S, PIECE_BYTES, Download, Flow
 MAX_TRANSFERS = 32
 """Limit on the parts that are fetched from one sender at a time."""
 LOOK_AGAIN_S = 0.02
-"""The interval of the looks for a part that another worker fetches."""
+"""The interval at which a worker checks whether another worker has finished fetching a part."""
 SPACE_CHECKS = 8
 """About how often the space is measured during a call's fetch. Each measurement looks at all parts on the host."""
 POLL_S = 2.0
+"""The interval at which a worker asks a sender which parts of handles the sender has released."""
 MAX_UNANSWERED_POLLS = 30
+"""The most polls that a sender may leave unanswered before the parts of its handles are released."""
 SPARE_S = 30.0
+"""How long a part that no call needs stays cached, in case the next call has the same value."""
 MAX_SPARE_BYTES = 128 << 20
+"""Limit on the total size of the cached parts that no call needs. It is enforced only before the next fetch, so a value
+of any size stays from one call to the next.
+"""
 MAX_SPARE_PARTS = 4_096
-"""Spare parts beyond these limits go before the next fetch. So a value of any size stays from one call to the next."""
+"""Limit on the number of cached parts that no call needs. It is enforced only before the next fetch."""
 MAX_POLLED_PINS = 1_000
-"""One poll names so many pinned parts, and the next poll the following ones."""
+"""The most pinned parts that one poll names. The next poll names the following ones."""
 
 
 class Undelivered(str):
-    """The text of a fetch's error whose cause is in the sender, and not on this host."""
+    """The error text of a fetch that has failed because of the sender, and not because of this host."""
 
     __slots__ = ()
 
@@ -68,7 +74,9 @@ SILENT = Undelivered("the sender of the call's large values does not answer")
 
 
 class Store(Protocol):
-    """One worker's view of the parts on its host. All methods but `release` and `close` may raise OSError."""
+    """The interface through which one worker holds, writes and reads the parts of large values on its host. All methods
+    but `release` and `close` may raise OSError.
+    """
 
     def hold(self, part: Part) -> bool:
         """Keep a part until `release`. Returns False if the host lacks the part."""
@@ -117,7 +125,9 @@ class _Transfer(msgspec.Struct, eq=False):
 
 
 class Source:
-    """A sender, as one inbox knows it. `ask` sends it a question. Its transfers fail after `patience_s` of silence."""
+    """An inbox's record of one process that sends large values. `ask` sends it a question. Its transfers fail after
+    `patience_s` of silence.
+    """
 
     def __init__(self, ask: Callable[[Question], None], patience_s: float = math.inf) -> None:
         self.ask = ask
@@ -138,7 +148,7 @@ class Source:
 
 
 class _Need(msgspec.Struct, eq=False):
-    """The parts of one call."""
+    """The parts of large values that one call needs."""
 
     source: Source
     manifest: Manifest
@@ -158,7 +168,9 @@ class _Held(msgspec.Struct):
 
 
 class Inbox:
-    """The parts of one worker. Call `advance` after `want` and `on_answer`, and at `due_s`."""
+    """One worker's cache of the parts of large values, which fetches the missing parts from their senders. Call
+    `advance` after `want` and `on_answer`, and at `due_s`.
+    """
 
     def __init__(self, store: Store) -> None:
         self.store = store

@@ -17,10 +17,11 @@ import msgspec
 MAX_WINDOW_CALLS = 256
 """Limit on the calls of one lane task that were sent and have no result yet."""
 MAX_WINDOW_BYTES = 1 << 20
-"""Limit on the total size of those calls."""
+"""Limit on the total size of one lane task's calls that were sent and have no result yet."""
 PIECE_BYTES = 512 << 10
 """Limit on the journal bytes in one reply."""
 MAX_FRAME_BYTES = 2 * MAX_WINDOW_BYTES
+"""Limit on the size of one frame of the lane."""
 
 Payload = tuple[bytes, bytes]
 """A call's function and arguments. An empty function means that of the lane task's previous call."""
@@ -28,7 +29,9 @@ Position = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
 class Request(msgspec.Struct, array_like=True, frozen=True):
-    """A frame from the client. Without a `task_id` it is a ping, which gets an empty reply."""
+    """A frame from the client to a worker, which carries calls or asks for their results. Without a `task_id` it is a
+    ping, which gets an empty reply.
+    """
 
     task_id: str = ""
     first: Position = 0
@@ -41,7 +44,7 @@ class Request(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Reply(msgspec.Struct, array_like=True, frozen=True):
-    """A frame from the worker, with the piece of the journal that starts at `offset_bytes`."""
+    """A frame from a worker to the client, with the piece of the journal of results that starts at `offset_bytes`."""
 
     task_id: str = ""
     received: Position = 0
@@ -63,7 +66,9 @@ def entry_end(result: bytes, took_us: int) -> bytes:
 
 
 class JournalReader:
-    """Parses a journal that arrives in pieces. `size_bytes` is the length read so far."""
+    """An incremental parser of a lane task's journal, the log of its calls' starts and results. `size_bytes` is the
+    length read so far.
+    """
 
     def __init__(self) -> None:
         self.size_bytes = 0
@@ -99,13 +104,17 @@ class JournalReader:
 BATCH_US = 25_000
 """Limit on the expected total duration of a batch with several calls. On a busy host, a batch itself costs 1 ms."""
 WINDOW_US = 2 * BATCH_US
-"""The same for a window. The second batch waits in the worker, so its process does not wait for the client."""
+"""Limit on the expected total duration of the calls that were sent and have no result yet. The second batch waits in
+the worker, so its process does not wait for the client.
+"""
 
 C = TypeVar("C")
 
 
 class Sender(Generic[C]):
-    """Numbers the calls of the lane task `task_id`, and matches them with their results."""
+    """The client's side of the lane task `task_id`: a sliding window that numbers calls and matches them with their
+    results.
+    """
 
     def __init__(self, task_id: str) -> None:
         self.task_id = task_id
@@ -209,7 +218,9 @@ class Runner(Protocol):
 
 
 class Receiver:
-    """Feeds `runner` with the calls of the lane task `task_id`. Each method returns the reply to send, if any."""
+    """The worker's side of the lane task `task_id`, which accepts the client's calls and feeds them to `runner`. Each
+    method returns the reply to send, if any.
+    """
 
     def __init__(self, task_id: str, runner: Runner) -> None:
         self.released = False

@@ -1,4 +1,5 @@
-"""The leader ends a `PythonExecutor` that is idle, and whose framework now has other code (actors/executor_class.py).
+"""The part of the leading master that ends idle `PythonExecutor`s whose framework now has other code
+(actors/executor_class.py).
 
 A scheduler cannot do that itself, since only an offer tells it of an executor, and a full host makes no offer.
 """
@@ -19,11 +20,13 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.ids import FrameworkId
 
 LOOK_EVERY_US = 10 * SECOND_US
+"""The interval at which the leader checks for idle executors with outdated code."""
 
 
 class OutdatedExecutors:
-    """Looks at intervals while any framework has such executors, which also covers lost requests and returning
-    hosts."""
+    """A periodic check in the leader that ends idle executors with outdated code. It repeats while any framework has
+    such executors, which also covers lost requests and returning hosts.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._cluster = term.cluster

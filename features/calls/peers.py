@@ -1,4 +1,4 @@
-"""Brings a call's kept parts to its worker from the workers that hold them. Pure.
+"""Worker-to-worker transfers of the values that `keep` has left on the cluster, for the calls that need them. Pure.
 
 The scheduler names one holder for each part. The worker reads from up to MAX_HOLDERS of those at a time, through its
 `Inbox`, and then holds the parts itself. A part that is on the worker's host already is not read at all.
@@ -17,16 +17,18 @@ from mesos_actor.features.calls.inbox import MISSING, Inbox, Source, Undelivered
 from mesos_actor.features.calls.values import Answer, Holder, Manifest, Question
 
 MAX_HOLDERS = 8
-"""One call reads from at most so many workers at a time."""
+"""The most workers from which one call reads at a time."""
 MAX_LINKS = 32
-"""Beyond this number, the links that no call uses are closed, the oldest first."""
+"""Limit on a worker's links to other workers. Beyond it, the links that no call uses are closed, the oldest first."""
 HOLDER_PATIENCE_S = 15.0
 """A holder that has sent nothing for this long is given up, and the scheduler decides what happens to the call."""
 _ANSWERS = msgspec.msgpack.Decoder(Answer)
 
 
 class Unfetched(msgspec.Struct, frozen=True):
-    """The holder with this key has not answered, or lacks a part."""
+    """A report that a call's kept arguments could not be fetched: the worker with this key has not answered, or lacks a
+    part.
+    """
 
     key: str
     is_missing: bool
@@ -45,7 +47,7 @@ class PeerDialer(Protocol):
 
 
 class PeerFrame(NamedTuple):
-    """Posted: the holder with this key has answered."""
+    """An event posted to a worker: a frame has arrived from the other worker that has this key."""
 
     key: str
     frame: bytes
@@ -59,7 +61,8 @@ class _Gathering(msgspec.Struct):
 
 
 class Peers:
-    """Fills `inbox`, whose `advance` must follow each method. The parts stay until `submitter` releases them.
+    """A worker's client for fetching kept values from other workers into `inbox`. Call the inbox's `advance` after each
+    method. The parts stay until `submitter` releases them.
 
     `post` takes a frame from the dialer's side, and has it passed to `on_frame`. `clock` returns the time in seconds.
     """

@@ -1,4 +1,4 @@
-"""Large values, for calls and actors alike: their formats and limits (docs/internals/values.md).
+"""The formats and limits of the large values that calls and actors exchange (docs/internals/values.md).
 
 A large call is cut into **parts**, which are named by their content. So calls share equal parts, and a changed value is
 never taken for its former self. The call itself carries only the names. A worker's `Inbox` asks the sender's `Outbox`
@@ -32,8 +32,9 @@ MAX_PARTS = 20_000
 DIRECT_BYTES = 32 << 20
 """The most that a sender writes into a worker's file for one request."""
 DIGEST_BYTES = 16
+"""The length of the digest that names a part."""
 SEED_BYTES = 10
-"""The names of one call's kept parts begin with the same random bytes."""
+"""The length of the random prefix that the names of one call's kept parts share."""
 
 Digest = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
 Digests = Annotated[tuple[Digest, ...], Meta(max_length=MAX_PARTS)]
@@ -41,7 +42,7 @@ Offset = Annotated[int, Meta(ge=0, le=MAX_VALUE_BYTES)]
 
 
 class Part(Struct, frozen=True, array_like=True):
-    """Names a buffer, or a stretch of an encoding."""
+    """The name and size of one part of a large value: a buffer, or a stretch of the value's encoding."""
 
     digest: Digest
     size_bytes: Annotated[int, Meta(gt=0, le=MAX_VALUE_BYTES)]
@@ -51,7 +52,9 @@ Parts = Annotated[tuple[Part, ...], Meta(max_length=MAX_PARTS)]
 
 
 class Manifest(Struct, frozen=True, array_like=True):
-    """Says what a value consists of. Its encoding is either `inline`, or the parts of `stream` in a row."""
+    """The list of the parts that a large value consists of. Its encoding is either `inline`, or the parts of `stream`
+    in a row.
+    """
 
     inline: bytes = b""
     stream: Parts = ()
@@ -67,7 +70,7 @@ class Manifest(Struct, frozen=True, array_like=True):
 
 
 class Keeping(Struct, frozen=True, array_like=True):
-    """Tells a worker to keep a call's result."""
+    """The instruction for a worker to keep a call's result, instead of sending it to the program."""
 
     seed: Annotated[bytes, Meta(min_length=SEED_BYTES, max_length=SEED_BYTES)]
     is_checked: bool
@@ -106,14 +109,16 @@ def check_size(size_bytes: int) -> None:
 
 
 class Place(Struct, frozen=True, array_like=True):
-    """The directory of a worker's unfinished parts, on the host with this boot id."""
+    """The directory of a worker's unfinished parts of large values, on the host with this boot id."""
 
     boot_id: str
     directory: bytes
 
 
 class Read(Struct, frozen=True, array_like=True, tag=True):
-    """Asks for a range of a part. With a `place`, the sender is to write the range into the part's file there."""
+    """A worker's request for a byte range of a part of a large value. With a `place`, the sender is to write the range
+    into the part's file there.
+    """
 
     digest: Digest
     transfer: int
@@ -124,7 +129,7 @@ class Read(Struct, frozen=True, array_like=True, tag=True):
 
 
 class Data(Struct, frozen=True, array_like=True, tag=True):
-    """Answers a `Read` without a place."""
+    """The answer to a `Read` without a place: the requested bytes of a large value."""
 
     digest: Digest
     transfer: int
@@ -133,7 +138,9 @@ class Data(Struct, frozen=True, array_like=True, tag=True):
 
 
 class Written(Struct, frozen=True, array_like=True, tag=True):
-    """Answers a `Read` with a place. `end_bytes` is 0 if the sender cannot write there."""
+    """The answer to a `Read` with a place: the sender has written the bytes into the worker's file. `end_bytes` is 0 if
+    the sender cannot write there.
+    """
 
     digest: Digest
     transfer: int
@@ -141,20 +148,20 @@ class Written(Struct, frozen=True, array_like=True, tag=True):
 
 
 class Missing(Struct, frozen=True, array_like=True, tag=True):
-    """Answers a `Read` of a part that the sender no longer has."""
+    """The answer to a `Read`: the sender no longer has that part of a large value."""
 
     digest: Digest
     transfer: int
 
 
 class Poll(Struct, frozen=True, array_like=True, tag=True):
-    """Asks which of these parts of handles the sender has released."""
+    """A worker's query about which of these parts of handles the sender has released."""
 
     digests: Digests
 
 
 class Released(Struct, frozen=True, array_like=True, tag=True):
-    """Answers a `Poll`."""
+    """The answer to a `Poll`: the parts of large values that the sender has released."""
 
     digests: Digests
 
@@ -167,7 +174,7 @@ Answer = Data | Written | Missing | Released
 
 
 class Block(Struct, eq=False, weakref=True):
-    """The sender's copy of a part. The copy lives as long as a call or a handle has it."""
+    """The sender's copy of one part of a large value. The copy lives as long as a call or a handle has it."""
 
     part: Part
     data: bytes | memoryview
@@ -196,7 +203,9 @@ class Parcel(Struct, frozen=True):
 
 
 class Handle:
-    """What `put` and `keep` give. A call or an actor that is given the handle receives the value."""
+    """A reference to a large value, as `put` and `keep` return it. A call or an actor that is given the handle receives
+    the value.
+    """
 
     def __init__(self, parcel: Parcel) -> None:
         self.parcel = parcel
@@ -217,7 +226,7 @@ class Handle:
 
 
 class BlockMaker(Protocol):
-    """Where the parts of a value go while the value is encoded."""
+    """The interface that takes the parts of a large value while the value is encoded."""
 
     def intern(self, data: bytes | memoryview) -> Block:
         """Return the one block with these bytes."""
@@ -225,7 +234,7 @@ class BlockMaker(Protocol):
 
 
 class Outbox(BlockMaker, Protocol):
-    """The blocks of one process."""
+    """The interface to the parts of large values that one process can send to workers."""
 
     def answer(self, question: Question) -> Answer: ...
 

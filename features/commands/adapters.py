@@ -1,4 +1,4 @@
-"""How the adapters in integrations/ take the keys of a job file. Pure."""
+"""Validation of the job-file keys that users pass to the adapters in integrations/. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""The engine in a user's program: follows its instances as commands, and reports each one's end exactly once.
+"""The batch engine as it runs in a user's program: it tracks its instances as commands, and reports each one's end
+exactly once.
 
 Nothing is persisted. The commands belong to one run of the program, and the master kills them after
 `failover_timeout_s` if that program dies. What is launched where, and what runs again, is the engine's affair.
@@ -31,7 +32,9 @@ from mesos_actor.protocol.task_state import Reason, must_be_killed
 
 
 class AttendedEngine(Engine, Observer):
-    """An engine without a log, and its observer. `tell` gets a sentence for the user when commands cannot start."""
+    """A batch engine that runs in the user's program without a persistent log, and observes its own instances. `tell`
+    gets a sentence for the user when commands cannot start.
+    """
 
     failover_timeout_s = FAILOVER_TIMEOUT_S
     is_attended = True
@@ -90,8 +93,9 @@ class AttendedEngine(Engine, Observer):
             self._reads.wake(run)
 
     def _is_inconclusive(self, status: Status) -> bool:
-        """Also the answer that a task is unknown, while its accept may still arrive. Links keep the order of
-        messages, so this is only a margin against running a command twice."""
+        """Also count as inconclusive the answer that a task is unknown, while its accept may still arrive. Links keep
+        the order of messages, so this is only a margin against running a command twice.
+        """
         attempt = self._attempt_of(self.state.running[status.task_id])
         if runs.is_unknown_to_agent(attempt, status) and attempt.session == self.session:
             return True

@@ -34,7 +34,9 @@ FEED = "input"
 
 
 class InputRead(NamedTuple):
-    """The posted result of a read at an offset. Empty data means end of input, unless `error` is set."""
+    """An event with the result of reading a command's standard input at an offset. Empty data means end of input,
+    unless `error` is set.
+    """
 
     offset_bytes: int
     data: bytes
@@ -42,7 +44,9 @@ class InputRead(NamedTuple):
 
 
 class InputBuffer:
-    """The buffered part of the input. A `repeatable` input can be read again, so only one chunk is buffered."""
+    """A buffer of the standard input that is being sent to a command. A `repeatable` input can be read again, so only
+    one chunk is buffered.
+    """
 
     def __init__(self, repeatable: bool) -> None:
         self.repeatable = repeatable
@@ -84,7 +88,7 @@ class InputBuffer:
 
 
 class Feeder:
-    """Sends one input to each attempt of a command.
+    """A sender of one standard input to each attempt of a command.
 
     `read` is called with an offset, one call at a time, and has its InputRead passed to `on_read`. If the input is
     `typed`, a task that cannot get it continues, because the keystroke may be accidental. `on_lost` is called with the
@@ -127,7 +131,7 @@ class Feeder:
         self.send()
 
     def stop(self) -> None:
-        """Feed no more."""
+        """Stop sending the input."""
         self.attempt = None
         self.taken_bytes = 0  # so that a pending read is appended
         self._framework.cancel_timer(FEED)

@@ -1,4 +1,4 @@
-"""The scheduler of `mesos-actor run`: a batch of one group, whose output comes here.
+"""The scheduler of `mesos-actor run`: a batch of one group, whose output is streamed to the user.
 
 Its rules are a batch's, except that a kill by a person is a failure. A single instance can get an input.
 
@@ -30,11 +30,11 @@ from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.ownership import EVICTORS
 
 MAX_FOLLOWED = 64
-"""With more instances, each task's output is read after its end, instead of being polled while it runs."""
+"""The most instances whose output is polled while they run. With more, each task's output is read after its end."""
 MAX_UNREAD = 2_000
 """Nothing is launched while the output of this many instances waits to be read."""
 INTERRUPT = "interrupt"
-"""Post this to end every task (Ctrl-C), and again to stop waiting for that."""
+"""The event to post on Ctrl-C. The first ends every task, and the second stops waiting for that."""
 PIPED = (
     "standard output has already gone into a pipe or a file, where another attempt would repeat it; "
     "run the command again, or use --stdout FILE, which each attempt begins anew"
@@ -42,7 +42,7 @@ PIPED = (
 
 
 class FailedInstance(NamedTuple):
-    """An instance that has failed for good."""
+    """An instance of `mesos-actor run` that has failed and will not be retried."""
 
     name: str
     """The id of its last task, with its item."""
@@ -71,7 +71,8 @@ class _Listener:
 
 
 class InstanceScheduler(AttendedEngine):
-    """Runs a batch of one group to its end. `tell` gets sentences for the user.
+    """The scheduler of `mesos-actor run`, which runs a batch of one group to its end. `tell` gets sentences for the
+    user.
 
     An instance is a `CommandRun` only from its first launch until its output has arrived.
     """
@@ -103,7 +104,7 @@ class InstanceScheduler(AttendedEngine):
 
     @property
     def outcome(self) -> str:
-        """`finished`, `cancelled: …`, or `failed: …` with the first cause."""
+        """Return the run's outcome: `finished`, `cancelled: …`, or `failed: …` with the first cause."""
         return self.abort or self.state.outcome
 
     @property

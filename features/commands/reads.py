@@ -66,7 +66,9 @@ class _Read:
 
 
 class Reads:
-    """The open reads. Each is in one of four places: parked, queued, in flight, or pausing between polls."""
+    """The scheduler's unfinished reads of files in commands' sandboxes. Each is in one of four places: parked, queued,
+    in flight, or pausing between polls.
+    """
 
     def __init__(self, framework: BuiltInFramework) -> None:
         self._framework = framework
@@ -89,7 +91,7 @@ class Reads:
         self._send_queued()
 
     def wake(self, run: CommandRun) -> None:
-        """Look at once at the files of a job that has started or ended."""
+        """Read the files of a job that has started or ended now, without the usual pause."""
         for read in self._parked.pop(run, ()):
             read.cursor.attempt = read.cursor.attempt or run.attempt
             self._queued.append(read)

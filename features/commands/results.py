@@ -45,7 +45,7 @@ class CommandState(enum.StrEnum):
 
 
 class CommandLocation(msgspec.Struct, frozen=True):
-    """Where one attempt of a command runs.
+    """The host, ports and task of one attempt of a command.
 
     Example:
         there = commands.start("python3 -m http.server $PORT0", ports=1).started.result()
@@ -67,7 +67,7 @@ class CommandLocation(msgspec.Struct, frozen=True):
 
 
 class CommandResult(msgspec.Struct, frozen=True):
-    """How a command's last attempt ended.
+    """The outcome of a command's last attempt.
 
     Example:
         result = commands.start("exit 3").done.result()
@@ -127,7 +127,7 @@ class CommandResult(msgspec.Struct, frozen=True):
 
 
 class CommandFailed(MesosActorError):
-    """A command ended in another state than FINISHED.
+    """The error for a command that has ended in another state than FINISHED.
 
     Example:
         try:

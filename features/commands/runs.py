@@ -15,7 +15,9 @@ from mesos_actor.protocol.task_state import Reason, TaskState
 
 
 class Chunk(NamedTuple):
-    """The answer to a read. Without `data` and `error` it is the end of the file."""
+    """A piece of a command's output file, as the answer to a read. Without `data` and `error` it is the end of the
+    file.
+    """
 
     data: bytes = b""
     error: str = ""
@@ -28,7 +30,9 @@ class Chunk(NamedTuple):
 
 
 class CommandListener(Protocol):
-    """Receives the news of one command, inside the scheduler's callbacks. Its methods must not raise."""
+    """Callbacks that receive one command's states, output and result. They run inside the scheduler's callbacks, and
+    must not raise.
+    """
 
     def on_state(self, state: CommandState, location: CommandLocation | None) -> None:
         """The command is PENDING, STARTING or RUNNING. `location` is its latest attempt's."""
@@ -62,30 +66,32 @@ class Attempt:
 
 @dataclass(slots=True, eq=False)
 class CommandRun:
-    """One command. After its submission only the scheduler reads and changes it."""
+    """The scheduler's record of one command and its attempts. After its submission only the scheduler reads and changes
+    it.
+    """
 
     command_id: str
     spec: TaskSpec
-    """It is valid, and its `retries` is how often the command may run again."""
+    """The command's validated spec. Its `retries` is how often the command may run again."""
     listener: CommandListener
     streams: tuple[str, ...] = ()
     """The files whose content the listener gets."""
     is_live: bool = True
-    """Whether those are read while the command runs, or only after each attempt."""
+    """Whether the `streams` are read while the command runs, or only after each attempt."""
     gang: tuple[CommandRun, ...] = field(default=(), repr=False)
     """All commands of its gang, itself included, with equal resources and rules; empty for a single command."""
     has_default_mem: bool = False
     """Whether the scheduler is to replace the `mem` of its spec; see features/jobs/default_memory.py."""
     instance: Instance = ("", 0)
-    """What it is in the engine, from its submission on."""
+    """The command's instance in the engine, from its submission on."""
     attempt: Attempt | None = None
-    """The latest."""
+    """The latest attempt."""
     launches: int = 0
     attempts: int = 0
     """Ended launches in which the command may have run."""
     killed: bool = False
     grace_s: float | None = None
-    """Of the latest kill."""
+    """The grace period of the latest kill."""
     result: CommandResult | None = None
     """Set when no further attempt follows. The listener gets it once `open_streams` is empty."""
     open_streams: list[str] = field(default_factory=list)

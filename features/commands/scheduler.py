@@ -42,20 +42,24 @@ _TIME_LIMIT = "time-limit/"
 """With a number, the id of the question whether a queue's time limit is allowed."""
 
 LATE_COMMANDS = 3
-"""Agents that `spread` asks for on behalf of commands that may be started before the offers arrive."""
+"""The number of extra agents that `spread` asks for, for commands that may be started before the offers arrive."""
 Rules = tuple[tuple[Constraint, ...], str]
 """Constraints and a strategy. Relations such as `hostname:UNIQUE` hold among the single commands with equal rules."""
 
 
 class Kill(NamedTuple):
-    """End a command. `grace_s` replaces the command's own time from SIGTERM to SIGKILL."""
+    """A request to the scheduler of `Commands` to end a command. `grace_s` replaces the command's own time from SIGTERM
+    to SIGKILL.
+    """
 
     run: CommandRun
     grace_s: float | None = None
 
 
 class Signal(NamedTuple):
-    """Send a signal to a command's command. `reply` gets whether its agent confirmed the delivery."""
+    """A request to the scheduler of `Commands` to send a signal to a command's process. `reply` gets whether its agent
+    confirmed the delivery.
+    """
 
     run: CommandRun
     number: int
@@ -63,15 +67,15 @@ class Signal(NamedTuple):
 
 
 class Read(NamedTuple):
-    """Read the next chunk of a command's file."""
+    """A request to the scheduler of `Commands` to read the next chunk of a command's file."""
 
     cursor: OutputCursor
     reply: Callable[[Chunk], None]
 
 
 class Close(NamedTuple):
-    """Stop when all commands have ended. None may be submitted afterwards. If the user `has_interrupted` the program,
-    a master that is away is not waited for.
+    """A request to the scheduler of `Commands` to stop when all commands have ended. None may be submitted afterwards.
+    If the user `has_interrupted` the program, a master that is away is not waited for.
     """
 
     kill: bool
@@ -79,11 +83,13 @@ class Close(NamedTuple):
 
 
 class Detach(NamedTuple):
-    """Stop at once, and leave the launched commands running for the failover timeout."""
+    """A request to the scheduler of `Commands` to stop at once, and leave the launched commands running for the
+    failover timeout.
+    """
 
 
 Request = CommandRun | Kill | Signal | Read | Close | Detach
-"""A command of a gang stands for all its commands."""
+"""Anything that can be posted to the scheduler of `Commands`. A command of a gang stands for all its commands."""
 
 
 class CommandGroup(BatchGroup):
@@ -134,7 +140,9 @@ class CommandGroup(BatchGroup):
 
 
 class CommandScheduler(AttendedEngine):
-    """Runs the commands that are posted to it. `tell` gets a sentence for the user when they cannot start."""
+    """The scheduler of `Commands`, which runs the commands that are posted to it. `tell` gets a sentence for the user
+    when they cannot start.
+    """
 
     def __init__(self, tell: Callable[[str], None]) -> None:
         super().__init__(BatchSpec(name="", task=()), tell)
@@ -223,7 +231,7 @@ class CommandScheduler(AttendedEngine):
             reply(result.ok)
 
     def on_instruction(self, instruction: Instruction) -> None:
-        """Refuse it: an operator's kill already ends a command for good."""
+        """Refuse the instruction: an operator's kill already ends a command for good."""
         BuiltInFramework.on_instruction(self, instruction)
 
     # -- the default memory -----------------------------------------------------------------------------------------

@@ -11,7 +11,9 @@ from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
 
 
 class OutputStreams:
-    """Keeps `CommandRun.open_streams`, and calls `on_closed` whenever one of them has been read."""
+    """The part of a scheduler that delivers commands' output to their listeners. It maintains
+    `CommandRun.open_streams`, and calls `on_closed` whenever a stream has been read to its end.
+    """
 
     def __init__(self, reads: Reads, on_closed: Callable[[CommandRun], None]) -> None:
         self._reads = reads

@@ -1,4 +1,4 @@
-"""Tells why commands have not started: no master answers, no agent suits them, or their image is on its way."""
+"""Reports why commands have not started: no master answers, no agent suits them, or their image is being fetched."""
 
 from __future__ import annotations
 
@@ -9,17 +9,19 @@ from mesos_actor.features.jobs.batch.engine import Engine
 from mesos_actor.protocol.resources.text import printable_text
 
 WAITS = "waits"
-"""Name of the timer and of the query."""
+"""The name of the timer and of the query that find out why commands wait."""
 FIRST_LOOK_S = 5.0
+"""How long commands wait before the leader is first asked for the reason."""
 NEXT_LOOK_S = 30.0
+"""The interval at which the leader is asked again why commands wait."""
 PROGRESS_S = 10.0
 """The time between two lines about fetches."""
 MAX_ASKED = 10
-"""Queues that are asked about, and reasons that are told."""
+"""Limit on the queues that the leader is asked about, and on the reasons that are reported."""
 
 
 class Waits:
-    """Calls `tell` with each reason once."""
+    """A reporter of the reasons why commands have not started. It calls `tell` with each reason once."""
 
     def __init__(self, engine: Engine, tell: Callable[[str], None]) -> None:
         self._engine = engine
@@ -29,7 +31,7 @@ class Waits:
         self.told: set[str] = set()
 
     def watch(self) -> None:
-        """Begin to look at the queues, until they are empty."""
+        """Begin to check the queues periodically, until they are empty."""
         if not self._looking:
             self._looking = True
             self._engine.set_timer(WAITS, FIRST_LOOK_S)
@@ -56,13 +58,13 @@ class Waits:
             self.say(json.loads(row)["text"])
 
     def tell_progress(self, text: str) -> None:
-        """Tell how far a fetch has come, unless that was told a moment ago."""
+        """Report how far a fetch has come, unless that was reported a moment ago."""
         if self._engine.now_s >= self._next_progress_s:
             self._next_progress_s = self._engine.now_s + PROGRESS_S
             self._tell(printable_text(text))  # it may quote a server
 
     def say(self, why: str) -> None:
-        """Tell a reason, unless it was told since commands began to wait."""
+        """Report a reason, unless it was reported since commands began to wait."""
         if why not in self.told and len(self.told) < MAX_ASKED:
             self.told.add(why)
             self._tell(why)

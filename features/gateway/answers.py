@@ -24,6 +24,7 @@ STATUS_TEXTS = {
     501: "501 Not Implemented.",
     503: "503 Service Unavailable.",
 }
+"""Mesos' default body for each HTTP error status."""
 
 
 class CallError(PeerError):
@@ -43,12 +44,15 @@ class CallError(PeerError):
 HTTP = local("http")
 """Address of the HTTP server's port."""
 JSON = "application/json"
+"""The media type of JSON."""
 MAX_LOGGED_CHARS = 1_000
+"""Limit on the error text that is logged for a failed HTTP request."""
 
 
 class Defect(CallError):
-    """A bug of ours has made an HTTP request fail (500). The cause is for the log, because it may describe other
-    teams."""
+    """The error for an HTTP request that has failed because of a bug of ours (500). The cause is for the log, because
+    it may describe other teams.
+    """
 
     def __init__(self) -> None:
         super().__init__(500, "This request has met a bug of mesos-actor; the server's log has it as `request_failed`")
@@ -78,6 +82,7 @@ def log_defect(ctx: Context, error: Defect) -> None:
 
 
 TEXT = (("Content-Type", "text/plain; charset=utf-8"),)
+"""The headers of a plain-text response."""
 
 
 def answer(ctx: Context, request: HttpRequest, status: int, text: str | None = None, headers: Headers = ()) -> None:
@@ -93,7 +98,7 @@ def answer_data(ctx: Context, request: HttpRequest, data: bytes, kind: str = JSO
 
 
 class WrongMethod(CallError):
-    """The endpoint does not allow the HTTP request's method (405)."""
+    """The error for an HTTP request whose method the endpoint does not allow (405)."""
 
     def __init__(self, method: str, *allowed: str) -> None:
         names = ", ".join(f"'{name}'" for name in allowed)

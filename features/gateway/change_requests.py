@@ -29,6 +29,7 @@ from mesos_actor.protocol.senders import Sender
 MAX_REQUESTS = 10_000
 """Limit on messages that await the leader's answer; further requests get 503."""
 RETRY_US = 2 * SECOND_US
+"""The interval at which pending change requests are checked for a retry or a timeout."""
 LOST_US = 20 * SECOND_US
 """A request is sent to the same leader again after this time, because a master forgets some when its term ends."""
 TIMEOUT_US = 60 * SECOND_US
@@ -52,12 +53,14 @@ class _ChangeRequest(Struct, eq=False):
     waiting: dict[OperationId, Message] = {}
     problem: tuple[int, str] | None = None
     contact: int = 0
-    """`Feed.contacts` when it was sent."""
+    """The value of `Feed.contacts` when the request was sent."""
     repeat_at_us: int = 0
 
 
 class ChangeRequests:
-    """Tracks and retries pending requests."""
+    """The part of a gateway that forwards HTTP clients' change requests to the leader, and retries them until they are
+    answered.
+    """
 
     def __init__(self, feed: Feed) -> None:
         self._mirror = feed.mirror

@@ -16,13 +16,15 @@ from mesos_actor.protocol.messages.http import HttpRequest
 Handler = Callable[[Context, HttpRequest], None]
 
 READONLY = "mesos-master-readonly"
+"""Mesos' HTTP authentication realm for the master's endpoints that only read."""
 READWRITE = "mesos-master-readwrite"
+"""Mesos' HTTP authentication realm for the master's endpoints that can change the cluster."""
 SCHEDULER = "mesos-master-scheduler"
-"""Mesos' HTTP authentication realms."""
+"""Mesos' HTTP authentication realm for the scheduler API."""
 
 
 class Route(NamedTuple):
-    """One endpoint."""
+    """One HTTP endpoint: its handler, its authentication realm, and how its path is matched."""
 
     do: Handler
     realm: str = READONLY
@@ -32,7 +34,7 @@ class Route(NamedTuple):
     exact: bool = False
     """Whether longer paths are excluded from matching."""
     reads_body: bool = True
-    """Otherwise the handler gets none, so that a waiting request holds little memory."""
+    """Whether the handler needs the body. Otherwise it gets none, so that a waiting request holds little memory."""
     reads_cluster: bool = True
     """Whether a master's gateway must bring its copy of the leader's state up to date first."""
 

@@ -39,7 +39,7 @@ PARTS = (Feed, ChangeRequests, EventStreams, Facts, Admission, SchedulerApi, Nat
 
 
 class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings of one gateway."""
+    """The settings of one master's HTTP gateway."""
 
     masters: Sequence[Address]
     """Addresses of the masters, this host's master first."""
@@ -52,7 +52,9 @@ class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MasterGateway(FeedActor):
-    """Routes HTTP requests. Spawn it as `gateway`, beside the ports `http`, `host`, `reports` and `libprocess`."""
+    """The actor that routes a master's HTTP requests to Mesos' APIs and the web page. Spawn it as `gateway`, beside the
+    ports `http`, `host`, `reports` and `libprocess`.
+    """
 
     def __init__(self, settings: GatewaySettings) -> None:
         self.feed = Feed(settings.masters, Mirror(), self._tell, lambda: bool(self.streams.open), self._serve)

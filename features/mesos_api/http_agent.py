@@ -28,12 +28,15 @@ from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.senders import Sender
 
 READONLY = "mesos-agent-readonly"
+"""Mesos' HTTP authentication realm for the agent's endpoints that only read."""
 READWRITE = "mesos-agent-readwrite"
+"""Mesos' HTTP authentication realm for the agent's endpoints that can change something."""
 
 
 class AgentApis:
-    """The agent's extension, after `Accountant`. The process needs the ports `http`, `host`, `files` and `libprocess`.
-    `work_dir` holds the sandboxes."""
+    """The agent's extension that serves Mesos' HTTP APIs; it comes after `Accountant`. The process needs the ports
+    `http`, `host`, `files` and `libprocess`. `work_dir` holds the sandboxes.
+    """
 
     def __init__(self, work_dir: str, agent: Agent) -> None:
         self._view = view = AgentView(agent, work_dir)
@@ -89,7 +92,7 @@ class AgentApis:
 
 
 PARTS = (AgentApis, ExecutorApi, FileServer, Measurements, NestedContainers, NativeExecutors)
-"""The parts that have message handlers."""
+"""The parts of the agent's HTTP APIs that have message handlers."""
 
 
 def _refuse_stream(_ctx: Context, request: HttpRequest) -> None:

@@ -1,4 +1,5 @@
-"""The page's actions. Each becomes one change request, which the leader authorizes and audits as the reader's own.
+"""The actions behind the web page's buttons. Each becomes one change request, which the leader authorizes and audits as
+the reader's own.
 
     POST /page/action    {"do": "scale", "id": FRAMEWORK_ID, "instances": 3}
 
@@ -25,30 +26,34 @@ from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.messages.scheduler import Teardown
 
 MAX_BODY_BYTES = 16 << 10
+"""Limit on the body of an action's HTTP request."""
 MAX_DEADLINE_S = 365 * 24 * 3600
+"""The longest deadline that an action may give."""
 MAX_INSTANCES = 1 << 31
-"""Only so that the number can be encoded. The service's scheduler applies the real limit."""
+"""The most instances that an action may ask for, only so that the number can be encoded. The service's scheduler
+applies the real limit.
+"""
 NOT_FOUND = ("unknown-agent", "unknown-task", "removed")
 """The leader's reasons that mean 404. It says `removed` also of a framework that it never knew."""
 _UNSET = OperationId("")
-"""`ChangeRequests` gives each change request its id."""
+"""A placeholder id, which `ChangeRequests` replaces in each change request."""
 
 _Text = Annotated[str, msgspec.Meta(max_length=MAX_ID_CHARS)]
 
 
 class Action(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of an HTTP request."""
+    """An action that a button of the web page asks for, as the body of its HTTP request."""
 
     do: Literal[
         "kill", "cancel", "teardown", "scale", "restart", "retry", "rollback", "remove",
         "trigger", "suspend", "resume", "cordon", "drain", "uncordon",
     ]  # fmt: skip
     id: Annotated[str, msgspec.Meta(min_length=1, max_length=MAX_ID_CHARS)]
-    """The agent or the framework."""
+    """The id of the agent or the framework."""
     task: _Text | None = None
     instances: Annotated[int, msgspec.Meta(ge=0, le=MAX_INSTANCES)] | None = None
     version: int | None = None
-    """Of a rollback: the version that the reader saw. A second rollback would return to the bad version."""
+    """For a rollback: the version that the reader saw. A second rollback would return to the bad version."""
     reason: _Text = ""
     deadline_s: Annotated[int, msgspec.Meta(ge=0, le=MAX_DEADLINE_S)] = 0
 
@@ -58,7 +63,9 @@ _INSTRUCTIONS = {kind.verb(): kind for kind in get_args(instructions.Control)}
 
 
 class Actions:
-    """Passes actions to `change_requests`. With None, the page is read-only."""
+    """The handler of the web page's buttons, which passes their actions to `change_requests`. With None, the page is
+    read-only.
+    """
 
     def __init__(self, mirror: Mirror, change_requests: ChangeRequests | None) -> None:
         self._mirror = mirror
@@ -90,7 +97,9 @@ class Actions:
         self._change_requests.submit(ctx, request, [request_of(action)], status_of=partial(self._status_of, action))
 
     def _status_of(self, action: Action, reason: str) -> int:
-        """The leader says `unavailable` of every scheduler that it cannot reach, whether or not the job exists."""
+        """Return the HTTP status for a refusal. The leader says `unavailable` of every scheduler that it cannot reach,
+        whether or not the job exists.
+        """
         is_gone = reason == "unavailable" and isinstance(request_of(action), Instruct) and self._is_unknown(action)
         return 404 if is_gone or reason in NOT_FOUND else status_of(reason)
 

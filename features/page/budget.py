@@ -1,22 +1,25 @@
-"""The limit on the work that pages cause."""
+"""A rate limit (token buckets) on the work that open web pages cause in their server."""
 
 from __future__ import annotations
 
 from mesos_actor.actors.actor import SECOND_US
 
 ROWS_PER_TILE = 10
+"""The cost of encoding a host's tile anew, in scanned rows."""
 ROWS_PER_REQUEST = 1_000
-"""The cost of encoding a tile anew, and of a request, in scanned rows."""
+"""The cost of one HTTP request, in scanned rows."""
 ROWS_PER_S = 200_000
 """Rows that all pages together may scan on average. A row takes about a microsecond."""
 BURST_US = 10 * SECOND_US
-"""The unused rows of this much time can be spent at once."""
+"""The capacity of a bucket: the unused rows of this much time can be spent at once."""
 SHARE = 2
-"""One principal gets one in this many of the rows."""
+"""The divisor of the total rate that gives one principal's rate."""
 
 
 class Budget:
-    """Token buckets, kept as the time at which each will be full again."""
+    """The token buckets that limit the work for web pages, in all and for each principal. Each is kept as the time at
+    which it will be full again.
+    """
 
     def __init__(self) -> None:
         self._full_us = 0

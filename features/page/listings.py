@@ -1,4 +1,6 @@
-"""The page's lists from the history: the question for one page of jobs or tasks, and the rows of the answer."""
+"""The web page's lists of past jobs and tasks: the query to the history for one page of a list, and the rows of the
+answer.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +54,7 @@ def list_jobs(scene: Scene, query: Query, answer: questions.QueryResult) -> Json
 
 
 def ask_for_tasks(query: Query) -> QueryHistory:
-    """Raises CallError for an unknown state."""
+    """Return the query for one page of a job's tasks. Raises CallError for an unknown state."""
     state = query.get("state", "")
     if state not in _STATES:
         raise CallError(400, f"state: give one of {', '.join(filter(None, _STATES))}")

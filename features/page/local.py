@@ -19,8 +19,10 @@ from mesos_actor.protocol.senders import Sender
 
 
 class PageServer(FeedActor):
-    """Spawn it as `gateway`, in a process with the ports `reports` and `http`. The latter must give the user's HTTP
-    requests a principal that sees everything: the leader and the agents filter and authorize by the process's key."""
+    """The actor that serves the web page for `mesos-actor page`. Spawn it as `gateway`, in a process with the ports
+    `reports` and `http`. The latter must give the user's HTTP requests a principal that sees everything: the leader and
+    the agents filter and authorize by the process's key.
+    """
 
     def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:
         self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False, self._serve)

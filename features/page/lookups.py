@@ -1,4 +1,4 @@
-"""Finds the job or the task that a page is about: in the mirror, or else in the history.
+"""Finds the job or the task that a web page shows: in the mirror of the leader's state, or else in the history.
 
 What the history has is given the mirror's types, so views, output and files need no code for old jobs. A view cannot
 wait. Its first look only notes a question, and the view is built again until the answer is there.
@@ -47,18 +47,21 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import PastTask
 
 MAX_LOOKUPS = 1_000
+"""Limit on the lookups in the history that are cached."""
 RETRY_US = 3 * SECOND_US
-"""The pause of a lookup that has found nothing, or something that has not ended."""
+"""The pause before a lookup is repeated that has found nothing, or something that has not ended."""
 MAX_RETRY_US = 24 * SECOND_US
-"""The pause grows to this while the leader owes the answer, because copies would keep a slow leader overloaded."""
+"""The longest pause before an unanswered lookup is repeated. Frequent repeats would keep a slow leader overloaded."""
 KEEP_US = 60 * SECOND_US
 """How long found rows stay valid, and how long a lookup is kept that no page uses."""
 MAX_CANDIDATES = 10
-"""The newest tasks among which a job's page chooses one. The others may be sidecars."""
+"""The number of newest tasks among which a job's page chooses one. The others may be sidecars."""
 ASKING = "Asking the history …"
+"""The text that a page shows while its lookup is unanswered."""
 FAILURES = (TaskState.FAILED, TaskState.ERROR)
+"""The task states that count as failures."""
 UNSET = OperationId("")
-"""A question gets its id when it is sent."""
+"""A placeholder id, which is replaced when the query is sent."""
 _PREFIX = "lookup-"
 
 
@@ -126,7 +129,9 @@ class _Lookup(msgspec.Struct):
 
 
 class Lookups:
-    """The questions of the open pages, with their latest answers. Viewers who see the same share a question."""
+    """A cache of the history queries of the open web pages, with their latest answers. Viewers who see the same share a
+    question.
+    """
 
     def __init__(self) -> None:
         self._lookups: dict[tuple[str, bytes], _Lookup] = {}
@@ -180,7 +185,9 @@ class Lookups:
 
 
 class Finder:
-    """Finds what one viewer may see, for one view or read. The viewer's own jobs are those of `owner`."""
+    """A search for the jobs and tasks that one viewer of the web page may see, for one view or read. The viewer's own
+    jobs are those of `owner`.
+    """
 
     def __init__(self, visibility: Visibility, lookups: Lookups, now_us: int, owner: str) -> None:
         self._owner = owner

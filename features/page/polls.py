@@ -1,4 +1,5 @@
-"""Polls the masters for what the mirror lacks: problems, events and the state of the registry's replicas.
+"""Polls the masters for the web page's data that the mirror lacks: problems, events and the state of the registry's
+replicas.
 
 There is one poll for all pages, and none while no page is open.
 """
@@ -22,21 +23,24 @@ from mesos_actor.protocol.senders import Sender
 PREFIX = "page-"
 """The start of the operation ids of all requests that the page makes."""
 POLL_US = 2 * SECOND_US
+"""The interval at which the leader is polled."""
 STALE_US = 3 * POLL_US
-"""An answer of this age no longer describes the present."""
+"""The age at which an answer no longer describes the present."""
 MAX_MEMBERS = 20
+"""The most masters that are polled for the state of their replicas."""
 _PROBLEMS, _EVENTS, _MEMBER = (OperationId(f"{PREFIX}{name}") for name in ("problems", "events", "member"))
 
 
 class Polls:
-    """The latest answers. A lost request or answer is made up for by the next poll. `wake` is called when
-    problems arrive after a time without an answer."""
+    """The web page's poller of the masters, with the latest problems, events and states of replicas. A lost request or
+    answer is made up for by the next poll. `wake` is called when problems arrive after a time without an answer.
+    """
 
     def __init__(self, feed: Feed, wake: Callable[[Context], None]) -> None:
         self.problems: list[dict[str, Any]] = []
         """The first page of the query `problems`: the 1,000 most severe."""
         self.problems_us = 0
-        """When they arrived."""
+        """When the problems arrived."""
         self.events: list[dict[str, Any]] = []
         """The journal, oldest first."""
         self.members: dict[str, tuple[int, MemberDescription]] = {}

@@ -1,4 +1,5 @@
-"""Reads of what the mirror lacks. Each is one question to the leader or to an agent, made when a page asks for it.
+"""The web page's reads of data that the mirror of the leader's state lacks. Each is one question to the leader or to an
+agent, made when a page asks for it.
 
     GET /page/read?what=definition|actors|addresses|place|report&id=JOB
     GET /page/read?what=launch|curve|files|file&id=JOB&task=TASK&path=…&after=…&offset=…
@@ -52,9 +53,13 @@ from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 MAX_READS = 200
 """Limit on unanswered reads. A team gets half of what the others leave."""
 TIMEOUT_US = 5 * SECOND_US
+"""The timeout of a read from the leader or an agent."""
 HISTORY_TIMEOUT_US = 30 * SECOND_US
+"""The timeout of a read from the history, or of a report."""
 REPORTS = local("reports")
+"""The address of the port that builds a job's report."""
 PIECE_BYTES = 256 << 10
+"""The most bytes of a file that one read asks for."""
 MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500, "pools/list": 50}
 """The queries that the leader answers as the reader may see them, and how many rows a page shows."""
 _NOT_KEPT = "The cluster has not kept the job's definition. Each task shows its command."
@@ -64,7 +69,9 @@ _Answer = QueryResult | OperationResult | FileData | FileList | Refused
 
 
 class _Question(NamedTuple):
-    """`convert` makes the JSON value from the answer's rows or data, or from the whole answer if it is about files."""
+    """The message to send for one read. `convert` makes the JSON value from the answer's rows or data, or from the
+    whole answer if it is about files.
+    """
 
     to: Address
     message: Query | QueryHistory | Instruct | ReadJob | ReadFile | ListFiles | ReadReport
@@ -73,7 +80,9 @@ class _Question(NamedTuple):
 
 
 class Reads:
-    """The actor passes every message to `handle_answer` first. `headers` are added to each response."""
+    """The handler of `/page/read`, which forwards each read to the leader or an agent, and responds with the answer.
+    The actor passes every message to `handle_answer` first. `headers` are added to each response.
+    """
 
     def __init__(self, feed: Feed, budget: Budget, headers: Headers, make_scene: Callable[[str, int], Scene]) -> None:
         self._make_scene = make_scene

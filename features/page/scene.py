@@ -1,4 +1,4 @@
-"""What a view is built from: the mirrored state as one principal may see it, and the page's own tables."""
+"""The input of the web page's views: the mirrored state as one principal may see it, and the page's own tables."""
 
 from __future__ import annotations
 
@@ -25,8 +25,9 @@ Parts = dict[str, Any]
 Query = Mapping[str, str]
 
 DEFAULT_ROWS = 200
+"""The rows of a list in one view, unless the parameter `limit` asks for more."""
 MAX_ROWS = 5_000
-"""Rows of a list in one view, unless the parameter `limit` asks for more; and the most that it may ask for."""
+"""The most rows of a list that the parameter `limit` may ask for."""
 
 
 class FollowedTask(Struct):
@@ -37,7 +38,9 @@ class FollowedTask(Struct):
 
 
 class Scene(Struct):
-    """The input of one view. The view adds the rows that it looks at to `scanned`, which paces it."""
+    """The input of one view of the web page: the cluster's state as one principal may see it. The view adds the rows
+    that it looks at to `scanned`, which paces it.
+    """
 
     visibility: Visibility
     tiles: Tiles

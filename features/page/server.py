@@ -1,4 +1,4 @@
-"""The page's routes and streams. Each open page has one stream of server-sent events.
+"""The web page's HTTP routes and streams. Each open page has one stream of server-sent events.
 
     GET /page/FILE                              the page's own files
     GET /page/stream?view=NAME&…&hosts=CURSOR   `hosts`, `summary`, `rights`, `clock`, `output`, and the view's parts
@@ -45,13 +45,17 @@ from mesos_actor.protocol.validation.output_limit import head_of
 TICK_US = 250_000
 """Interval at which changed hosts are sent."""
 MAX_STREAMS = 1_000
+"""Limit on the open streams of all browsers."""
 MAX_STREAMS_PER_PRINCIPAL = 200
+"""Limit on one principal's open streams."""
 MAX_QUERY_CHARS = 2_000
+"""Limit on the query string of a view's URL."""
 MAX_VIEWS_BYTES = 128 << 20
-"""While all open views take more than this, a further one shows an error."""
+"""Limit on the total size of all open views. Above it, a further view shows an error."""
 VIEW_ROWS_PER_S = 25_000
-"""A view that scans more rows than this is rebuilt less often than once a second."""
+"""The rows that one view may scan in a second. A view that scans more is rebuilt less often than once a second."""
 MEDIA_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
+"""The media type of the page's files, by extension."""
 HEADERS = (
     ("Cache-Control", "no-store"),
     (
@@ -61,10 +65,11 @@ HEADERS = (
     ("Referrer-Policy", "no-referrer"),
     ("X-Content-Type-Options", "nosniff"),
 )
+"""The caching and security headers of the page's responses."""
 _STREAM = (("Content-Type", "text/event-stream"), ("X-Accel-Buffering", "no"), *HEADERS)
 
 ViewKey = tuple[str, tuple[tuple[str, str], ...]]
-"""(who looks, the view's name and parameters)"""
+"""The key of a cached view: (the viewer's visibility, the view's name and parameters)."""
 
 
 class _Stream(msgspec.Struct):
@@ -110,9 +115,10 @@ class _Built(msgspec.Struct):
 
 
 class Page:
-    """Serves `files` (path -> content) and the streams. The actor calls `start`, `handle_answer`, `gone` and
-    `refused`, and composes this part, `polls` and `reads`. Only the cluster's data needs credentials. Without
-    `change_requests`, the page is read-only."""
+    """The server of the web page, which serves `files` (path -> content) and the streams of updates. The actor calls
+    `start`, `handle_answer`, `gone` and `refused`, and composes this part, `polls` and `reads`. Only the cluster's data
+    needs credentials. Without `change_requests`, the page is read-only.
+    """
 
     def __init__(self, feed: Feed, change_requests: ChangeRequests | None, files: Mapping[str, bytes]) -> None:
         self._actions = Actions(feed.mirror, change_requests)
@@ -360,11 +366,13 @@ def _view(ctx: Context, scene: Scene, query: dict[str, str]) -> Parts:
 # -- following a task's output, by reading it from the agent -----------------------------------------------------------
 
 READ_BYTES = 64 << 10
-"""The size of a read, and so of the beginning and of the end of each file, which a page gets first."""
+"""The size of one read of a task's output. A page first gets this much of the beginning and of the end of each file."""
 MAX_LAG_BYTES = 4 * READ_BYTES
-"""A reader that is further behind skips to the end."""
+"""How far a page may fall behind a task's output before it skips to the end."""
 READ_US = SECOND_US // 2
+"""The interval at which a task's output is polled."""
 TIMEOUT_US = 5 * SECOND_US
+"""The time after which an unanswered read of a task's output is repeated."""
 
 
 class _File(msgspec.Struct):
@@ -380,8 +388,10 @@ class _File(msgspec.Struct):
 
 
 class OutputReader:
-    """Makes the data of `output` events: `file` with `text` (a character for each byte), `skipped_bytes` and `end`; or
-    a `notice`, which replaces the previous one. `name` begins the ids of its reads."""
+    """A reader that follows one task's output for a web page. It makes the data of `output` events: `file` with `text`
+    (a character for each byte), `skipped_bytes` and `end`; or a `notice`, which replaces the previous one. `name`
+    begins the ids of its reads.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name

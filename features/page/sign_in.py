@@ -1,4 +1,4 @@
-"""`POST /page/session`: exchanges the link of `mesos-actor page --link` for a session.
+"""Sign-in to the web page: `POST /page/session` exchanges the link of `mesos-actor page --link` for a session.
 
 The header `Page-Link` has the link's secret, and `Page-Session` a secret that the browser has made. The browser then
 sends the latter as a bearer token. There is no cookie, since a cookie would also go to the tasks on the host's other
@@ -21,11 +21,15 @@ from mesos_actor.protocol.messages.access import SignIn
 from mesos_actor.protocol.messages.http import HttpRequest
 
 SESSION_PREFIX = "session~"
+"""The start of the secret of a browser's session."""
 SESSION = re.compile(f"{SESSION_PREFIX}[0-9a-f]{{64}}")
+"""The pattern of a valid secret of a session."""
 
 
 class SignInRoute:
-    """Passes on only the links that the mirror knows, so that unauthenticated clients cause the leader no work."""
+    """The handler of sign-ins to the web page. It passes on only the links that the mirror knows, so that
+    unauthenticated clients cause the leader no work.
+    """
 
     def __init__(self, mirror: Mirror, change_requests: ChangeRequests) -> None:
         self._mirror = mirror

@@ -1,4 +1,4 @@
-"""Stories: an event, and below it what followed from it.
+"""Groups the cluster's events into stories for the web page: an event, and below it the events that followed from it.
 
 The journal does not link its events. The links follow from how the leader works: an agent's tasks are lost because the
 agent is, and agents register again because a leader was elected. Events of one kind in a story are counted together.
@@ -54,7 +54,9 @@ _ROUTINE = {"framework-subscribed", "framework-removed", "task-killed"}
 
 
 class Story(Struct):
-    """A step is the events of one kind, and the first step is the cause. `events` has all events in order."""
+    """A group of related events of the cluster: a cause and its consequences. A step is the events of one kind, and the
+    first step is the cause. `events` has all events in order.
+    """
 
     steps: dict[str, list[Event]] = {}
     events: list[Event] = []
@@ -69,7 +71,7 @@ class Story(Struct):
 
     @property
     def is_routine(self) -> bool:
-        """Whether it is only work that began, or ended as it should."""
+        """Whether the story is only about work that began, or ended as it should."""
         return _ROUTINE.issuperset(self.steps) and not any(event["cause"].startswith("failed") for event in self.events)
 
 

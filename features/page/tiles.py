@@ -1,4 +1,4 @@
-"""Tiles: one short row for each host, and the sums of their use by role and by framework.
+"""Tiles: the web page's one short row for each host, and the sums of the hosts' use by role and by framework.
 
 The mirror clears an agent's `made` when the agent changes, so a refresh recomputes only those tiles.
 """
@@ -25,6 +25,7 @@ from mesos_actor.protocol.task_state import TERMINAL
 KINDS = ("cpus", "mem", "gpus")
 """The resources that tiles and charts show."""
 MAX_ATTRIBUTE_CHARS = 200
+"""Limit on the text of a host's attributes in its tile."""
 _INDEX = {name: index for index, name in enumerate(KINDS)}
 _MARK = "page"
 
@@ -33,7 +34,9 @@ Load = list[int]
 
 
 class Tile(msgspec.Struct):
-    """One host. `version` is that of the refresh that last changed it."""
+    """The summary of one host's state and load that the web page shows. `version` is that of the refresh that last
+    changed it.
+    """
 
     row: AgentRow
     loads: dict[tuple[str, str], Load]
@@ -97,7 +100,7 @@ def host_state(row: AgentRow) -> str:
 
 
 class Tiles:
-    """The tiles of all agents that are not gone."""
+    """The web page's table of host summaries, with one tile for each agent that is not gone."""
 
     def __init__(self) -> None:
         self.tiles: dict[AgentId, Tile] = {}
@@ -209,22 +212,28 @@ def _encoded(tile: Tile, visibility: Visibility) -> Any:
 # -- use by role: every 10 s for an hour, and every 5 minutes for a day ------------------------------------------------
 
 SAMPLE_US = 10 * SECOND_US
+"""The interval of the samples in the chart of the last hour."""
 COARSE_US = 300 * SECOND_US
+"""The interval of the samples in the chart of the last day."""
 HOUR_SAMPLES = 360
+"""The number of samples in the chart of the last hour."""
 DAY_SAMPLES = 288
+"""The number of samples in the chart of the last day."""
 MAX_ROLES = 100
-"""Roles in one sample; the smaller ones are summed under OTHERS."""
+"""The most roles in one sample; the smaller ones are summed under OTHERS."""
 
 
 class Sample(NamedTuple):
-    """The use at one time."""
+    """The cluster's use of resources by role at one time."""
 
     time_us: int
     roles: dict[str, Load]
 
 
 class Usage:
-    """The samples. The time before the first is reconstructed from the tasks that the leader remembers."""
+    """The time series of the cluster's use of resources, for the web page's charts. The time before the first sample is
+    reconstructed from the tasks that the leader remembers.
+    """
 
     def __init__(self) -> None:
         self.hour: deque[Sample] = deque(maxlen=HOUR_SAMPLES)

@@ -1,4 +1,4 @@
-"""The views: functions from the cluster's state and a page's parameters to the JSON that the page shows.
+"""The web page's views: functions from the cluster's state and a page's parameters to the JSON that the page shows.
 
 `id` names a framework or a host; `q` is a filter; `limit` bounds a list. A missing subject gives null, not an error.
 """
@@ -44,10 +44,11 @@ if TYPE_CHECKING:
 # -- tasks -------------------------------------------------------------------------------------------------------------
 
 MAX_MESSAGE_CHARS = 300
+"""Limit on a task's message in a list."""
 MAX_WORDS = 8
-"""Words of a filter that are applied."""
+"""The most words of a filter that are applied."""
 MAX_FAILED_FIRST = 5
-"""The newest failed tasks, which a list shows before the running ones."""
+"""The number of newest failed tasks that a list shows before the running ones."""
 
 Test = Callable[[TaskRow], bool]
 
@@ -158,12 +159,15 @@ def task(scene: Scene, query: Query) -> Parts:
 # -- the funnel of a waiting task: the hosts that are left after each requirement --------------------------------------
 
 COMMON = ("cpus", "mem", "disk")
+"""The resources that every host has. They are tested after the rarer ones when a view explains why a task waits."""
 OTHER_TEAMS = "other teams"
+"""The name under which the resources of hidden frameworks are shown."""
 MAX_HOLDERS = 3
+"""The most holders of a resource that a view names."""
 ROWS_PER_HOST = 5
 """The cost of testing one host against one requirement, in scanned rows."""
 MAX_SCANNED = 300_000
-"""No constraint is tested once a view has scanned this many rows. A job can have hundreds."""
+"""The number of scanned rows after which a view tests no further constraint. A job can have hundreds of constraints."""
 
 
 class _HostSieve:
@@ -318,17 +322,21 @@ def _exceeded_limit(scene: Scene, role: str, wanted: dict[str, int]) -> str:
 
 
 MAX_PROBLEMS = 100
+"""The most problems that a page shows."""
 MAX_ROLES = 500
+"""The most roles that a page shows."""
 MAX_STORIES = 12
-"""Stories in a view that is not about events."""
+"""The most stories in a view that is not about events."""
 FEW_HOSTS = 4
+"""The most hosts of a cluster whose overview shows jobs, the active ones first, in place of the map."""
 MAX_JOBS = 50
-"""The overview of a cluster with at most so many hosts shows jobs, the active ones first, in place of the map."""
+"""The most jobs in the overview of a small cluster."""
 MAX_FOUND = 5
-"""Results of each kind in the search."""
+"""The most results of each kind in a search."""
 AROUND_US = 300 * SECOND_US
 """With the parameter `at_s`, the events of this time before and after it are shown."""
 ROWS_PER_EVENT = 5
+"""The cost of grouping one event into a story, in scanned rows."""
 _FAILING = ("agent-failing", "agent-withheld")
 _STANDARD = (*KINDS, "disk")
 _NOTHING: Load = [0, 0, 0, 0]
@@ -698,3 +706,4 @@ def hosts(_scene: Scene, _query: Query) -> Parts:
 
 _ALL = (overview, frameworks, framework, tasks, task, hosts, host, roles, masters, events, search)
 VIEWS: dict[str, Callable[[Scene, Query], Parts]] = {view.__name__: view for view in _ALL}
+"""The function of each view, by name."""

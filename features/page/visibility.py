@@ -1,4 +1,6 @@
-"""What one principal may see of the mirrored state. Every view asks here before it names a framework or a role."""
+"""The web page's access filter, which decides what one principal may see of the mirrored state. Every view asks here
+before it names a framework or a role.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +16,14 @@ OTHERS = ""
 
 
 class Visibility:
-    """A principal's view of `state`, valid until the state changes."""
+    """The filter of the frameworks and roles that one principal may see in `state`, valid until the state changes."""
 
     def __init__(self, state: MirroredState, principal: str) -> None:
         self.state = state
         self.principal = principal
         self._sees_all = state.access.sees_all(principal)
         self.key = "" if self._sees_all else f"{state.access.digest} {principal}"
-        """Equal for all who see the same."""
+        """A cache key that is equal for all principals who see the same."""
 
     def sees(self, framework_id: str) -> bool:
         """Whether the framework is visible. One that the mirror no longer has is visible to those who see all."""

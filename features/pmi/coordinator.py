@@ -21,34 +21,38 @@ class _Message(msgspec.Struct, frozen=True, tag=True):
 
 
 class Initialized(_Message, frozen=True):
-    """A rank has called MPI_Init."""
+    """A message from a node to the hub of an MPI world: a rank has called MPI_Init."""
 
     rank: int
 
 
 class Finalized(_Message, frozen=True):
-    """A rank has called MPI_Finalize. The hub of a gang broadcasts this for its own rank, with which it ends."""
+    """A message from a node to the hub of an MPI world: a rank has called MPI_Finalize. The hub of a gang broadcasts
+    this for its own rank, with which it ends.
+    """
 
     rank: int
 
 
 class Exited(_Message, frozen=True):
-    """A rank's process has ended."""
+    """A message from a node to the hub of an MPI world: a rank's process has ended."""
 
     rank: int
     status: int = 0
-    """As a shell reports it; 0 also if it is unknown."""
+    """The exit status as a shell reports it; 0 also if it is unknown."""
 
 
 class Fence(_Message, frozen=True):
-    """To the hub: all ranks of a node wait, with this data. From the hub: the data of all nodes."""
+    """The message of a barrier with which the ranks of an MPI world exchange data. To the hub: all ranks of a node
+    wait, with this data. From the hub: the data of all nodes.
+    """
 
     protocol: str
     data: bytes
 
 
 class Abort(_Message, frozen=True):
-    """The world ends, with this exit status."""
+    """A message that ends an MPI world with this exit status."""
 
     status: int
     reason: str
@@ -66,7 +70,9 @@ Message = Initialized | Finalized | Exited | Fence | Abort
 
 
 class Coordinator:
-    """Takes the nodes' messages, and says what to send to all of them."""
+    """The state machine of a whole MPI world, which takes the nodes' messages and returns what to broadcast to all of
+    them.
+    """
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -12,8 +12,11 @@ from itertools import groupby
 from mesos_actor.features.pmi.world import World
 
 PROTOCOL = "PMI-1"
+"""The name that marks a fence of PMI-1."""
 MAX_VALUE_BYTES = 1024
+"""The longest value that ranks are told they may publish."""
 MAX_KEYS = 1_000_000
+"""Limit on the keys that the ranks publish."""
 _NAME_SERVICE = {
     "publish_name": "publish_result",
     "unpublish_name": "unpublish_result",
@@ -44,7 +47,7 @@ def process_mapping(rank_counts: list[int]) -> str:
 
 
 class KeyValueSpace:
-    """One node's copy of what the ranks have published."""
+    """One node's copy of the keys and values that MPI ranks have published through PMI-1."""
 
     def __init__(self, world: World) -> None:
         self._world = world

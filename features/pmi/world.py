@@ -1,4 +1,4 @@
-"""What all nodes of an MPI world know before it starts."""
+"""The description of an MPI world, which all its nodes get before it starts."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 
 class World(NamedTuple):
-    """The ranks are numbered node by node."""
+    """The description of an MPI world: its nodes, their ranks, and its secrets. The ranks are numbered node by node."""
 
     name: str
     """Its PMIx namespace. Other users of a host must not be able to guess it: a rank is admitted by it."""
@@ -18,7 +18,7 @@ class World(NamedTuple):
     """How many ranks each node has."""
     hub_host: str = ""
     hub_port: int = 0
-    """A world of one node needs no address."""
+    """The port of the hub. A world of one node needs no address."""
 
     @property
     def size(self) -> int:

@@ -1,4 +1,4 @@
-"""A running job as one of its nodes sees it: its variables, and the names of its files."""
+"""A running Slurm job as one of its nodes sees it: its variables, and the names of its files."""
 
 from __future__ import annotations
 
@@ -15,18 +15,20 @@ from mesos_actor.protocol.ids import FrameworkId, id_number
 
 # The variables of a job's task. They do not begin with SLURM, because Snakemake deletes those.
 REQUEST = "MESOS_ACTOR_SLURM_REQUEST"
+"""The variable that holds the job's `Request`, as JSON."""
 NODES = "MESOS_ACTOR_SLURM_NODES"
-"""`[name, cpus]` of each node, as JSON."""
+"""The variable that holds `[name, cpus]` of each node, as JSON."""
 ARRAY_INDEX = "MESOS_ACTOR_SLURM_INDEX"
-"""The index in the array, if that is not the instance's."""
+"""The variable that holds the index in the array, if that is not the instance's."""
 TIME_LIMIT = "MESOS_ACTOR_SLURM_LIMIT"
-"""The time limit at the launch, in seconds. The request has the one that was submitted."""
+"""The variable that holds the time limit at the launch, in seconds. The request has the one that was submitted."""
 PACKED = "MESOS_ACTOR_SLURM_PACKED"
-"""The submitter's variables and arguments."""
+"""The variable that holds the submitter's variables and arguments, packed."""
 
 MAX_PADDED_DIGITS = 10
 """Slurm pads a number in a file's name, as in `%4j`, to no more than this."""
 CLUSTER_NAME = "mesos-actor"
+"""The cluster's name in Slurm's variables and listings."""
 IS_OF_THE_NODE = re.compile(
     rf"(?!{environment.LIBPMIX})MESOS_.*|.*_VISIBLE_DEVICES|ZE_AFFINITY_MASK|GPU_DEVICE_ORDINAL"
     f"|{environment.OF_AN_MPI_RANK}"
@@ -36,14 +38,14 @@ _IS_OF_A_COMPONENT = re.compile(r"SLURM_(JOB_.*|.*_PER_.*|NTASKS|NPROCS|GPUS)").
 
 
 class Node(NamedTuple):
-    """One host of a job."""
+    """One host of a running Slurm job, with its CPUs."""
 
     name: str
     cpus: int
 
 
 class Allocation(NamedTuple):
-    """One run of a job, or of a task of an array."""
+    """One run of a Slurm job, or of a task of an array, with the nodes that it has got."""
 
     request: Request
     framework_id: FrameworkId

@@ -1,4 +1,4 @@
-"""`--dependency`: its syntax, and which tasks of a job it lets start.
+"""Slurm's option `--dependency`: its syntax, and the rules for which tasks of a job it lets start.
 
 A dependency on a job's end is the batch's own: the leader wakes the waiting job for it. Any other is a
 `TaskDependency`, for which the scheduler polls the other job's listing. It stores *verdicts*: one byte for each task
@@ -16,16 +16,22 @@ from mesos_actor.features.slurm.options import BadOption
 from mesos_actor.features.slurm.request import MAX_ARRAY_TASKS, NEVER, WAITS, Request
 
 MET = 0
+"""The verdict that a task's dependency is satisfied."""
 UNMET = 1
+"""The verdict that a task's dependency is not satisfied yet."""
 IMPOSSIBLE = 2
+"""The verdict that a task's dependency can never be satisfied."""
 REASONS = ("", WAITS, NEVER)
-"""By verdict."""
+"""Slurm's reason for a task's wait, indexed by verdict."""
 ON_ENDS = ("afterok", "afternotok", "afterany")
+"""The kinds of dependency that wait for another job's end."""
 _JOB = re.compile(r"(?P<number>[0-9]{1,18})(?:_(?P<index>[0-9]{1,10}|\*))?(?:\+(?P<minutes>[0-9]{1,7}))?")
 
 
 class Item(NamedTuple):
-    """One job in a value of `--dependency`. `singleton` has only a kind."""
+    """One dependency in a value of `--dependency`: its kind, and the job that it awaits. `singleton` has only
+    a kind.
+    """
 
     kind: str
     number: int = 0

@@ -1,4 +1,6 @@
-"""Tells the `SLURM_*` variables that a user has set from those that describe the job in which a command runs."""
+"""Distinguishes the `SLURM_*` variables that a user has set from those that describe the job in which a
+command runs.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +10,9 @@ from mesos_actor.features.slurm.allocation import REQUEST, Allocation
 from mesos_actor.features.slurm.known_options.variables import describes_job
 
 _NOT_FOR_STEPS = {"SLURM_DEPENDENCY", "SLURM_SIGNAL", "SLURM_JOB_NAME", "SLURM_NNODES", "SLURM_NPROCS", "SLURM_NTASKS"}
-"""No options of a step. It takes only its nodes' share of SLURM_NTASKS, which `step_shape` works out."""
+"""The variables that are no options of a step. A step takes only its nodes' share of SLURM_NTASKS, which `step_shape`
+works out.
+"""
 
 
 def _is_in_job(env: Mapping[str, str]) -> bool:

@@ -1,4 +1,6 @@
-"""Heterogeneous jobs. If all components ask for the same on each node, the job is one gang with their nodes in turn."""
+"""Planning of Slurm's heterogeneous jobs, which have several components. If all components ask for the same on each
+node, the job is one gang with their nodes in turn.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,9 @@ _is_reset = re.compile(
 ).fullmatch
 """Tests for the options that a component does not inherit from the one before it."""
 _MAY_DIFFER = ("job-name", "mem", "comment", "input", "output", "error")
-"""The files are the script's, so as in Slurm only those of the first component count."""
+"""The options that may differ between components. The files are the script's, so as in Slurm only those of the first
+component count.
+"""
 
 
 def split_script(script: str) -> list[str]:

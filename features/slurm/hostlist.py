@@ -9,6 +9,7 @@ from itertools import groupby, product
 from mesos_actor.protocol.errors import InvalidInput
 
 MAX_HOSTS = 65_536
+"""The most hosts to which a list may expand."""
 
 
 def split_items(text: str) -> list[str]:

@@ -19,7 +19,9 @@ MAIN = DEFAULT_PARTITION
 
 
 class Host(NamedTuple):
-    """One host. `state` is `idle`, `mixed`, `allocated`, `draining`, `drained` or `down`."""
+    """One host of the cluster as a Slurm node. `state` is `idle`, `mixed`, `allocated`, `draining`, `drained` or
+    `down`.
+    """
 
     name: str
     state: str
@@ -44,7 +46,7 @@ class Host(NamedTuple):
 
     @property
     def partitions(self) -> list[str]:
-        """The partitions that it is in."""
+        """The partitions that the host is in."""
         return self.attributes.get("partition", MAIN).split(",")
 
 

@@ -1,4 +1,5 @@
-"""The link between `srun` and a keeper: frames arrive once and in order, over connections that can break at any byte.
+"""A reliable protocol between `srun` and a keeper, the process that runs its command on a node: frames arrive once and
+in order, over connections that can break at any byte.
 
 Both ends follow the same rules:
 
@@ -18,15 +19,15 @@ from enum import IntEnum
 from typing import NamedTuple
 
 _HEADER = struct.Struct("!BQI")
-"""The kind, the number, and the length of the data."""
+"""A frame's header: the kind, the number, and the length of the data."""
 WINDOW_BYTES = 4 << 20
-"""While this much is not acknowledged, a keeper reads no output, so the tasks wait."""
+"""The size of the sliding window. While this much is not acknowledged, a keeper reads no output, so the tasks wait."""
 _FRAME_COST_BYTES = 128
 """What a kept frame takes beside its data. Tiny frames must not evade the window."""
 
 
 class Kind(IntEnum):
-    """What a frame carries."""
+    """The type of a frame between `srun` and a keeper."""
 
     ACKNOWLEDGE = 0
     """Its number is that of the last frame received."""
@@ -51,19 +52,19 @@ class Kind(IntEnum):
 
 
 class Frame(NamedTuple):
-    """One message of a link."""
+    """One numbered message between `srun` and a keeper."""
 
     kind: int
     data: bytes = b""
     number: int = 0
 
     def encode(self) -> bytes:
-        """Return it as it is sent."""
+        """Return the frame's bytes, as they are sent."""
         return _HEADER.pack(self.kind, self.number, len(self.data)) + self.data
 
 
 class Start(NamedTuple):
-    """What a keeper is to run."""
+    """The message from `srun` that tells a keeper which command to run."""
 
     program: str
     """`step` or `enter`."""
@@ -75,8 +76,9 @@ class Start(NamedTuple):
 
 
 class Link:
-    """One end. Call `reconnect` for each new connection, write to it what `pop_output` returns, and `feed` what
-    it yields."""
+    """One end of the reliable link between `srun` and a keeper. Call `reconnect` for each new connection, write the
+    result of `pop_output` to the connection, and `feed` the bytes that arrive.
+    """
 
     def __init__(self) -> None:
         self._sent = 0

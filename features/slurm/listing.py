@@ -1,4 +1,5 @@
-"""Reads the rows of `query` as Slurm's jobs: one entry for a job, a task of an array, or an array's waiting tasks.
+"""Converts the rows of the leader's query `slurm/jobs` into the entries of Slurm's listings: one for a job, a task of
+an array, or an array's waiting tasks.
 
 States come from the batch's records, so a change of leader does not change them, unless it loses a launch: that job is
 pending again. The tasks only add hosts and times.
@@ -29,16 +30,20 @@ from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.ownership import TRUSTED
 
 QUERY = "slurm/jobs"
+"""The name of the leader's query for Slurm jobs."""
 ENDED_QUERY = "slurm/ended"
+"""The name of the query for the Slurm jobs in the history."""
 TRIAL_QUERY = "slurm/trial"
+"""The name of the query that forecasts a job's start for `--test-only`."""
 RELEASED = "failed: salloc's command exited with "
-"""With a status, the outcome of such a job."""
+"""The start of the outcome of a job of `salloc` whose command has failed; the exit status follows."""
 PENDING = "PENDING"
 RUNNING = "RUNNING"
 COMPLETING = "COMPLETING"
 COMPLETED = "COMPLETED"
 CANCELLED = "CANCELLED"
 LIVE = (PENDING, RUNNING, COMPLETING)
+"""The states of a job that has not ended."""
 OCCURRING_STATES = {
     PENDING: "PD",
     RUNNING: "R",
@@ -51,6 +56,7 @@ OCCURRING_STATES = {
     "NODE_FAIL": "NF",
     "PREEMPTED": "PR",
 }
+"""The Slurm states that a job can have here, with their short forms."""
 STATES = {
     **OCCURRING_STATES,
     "SUSPENDED": "S",
@@ -68,7 +74,7 @@ STATES = {
     "SPECIAL_EXIT": "SE",
     "STAGE_OUT": "SO",
 }
-"""With their short forms. Filters may name all of them."""
+"""All of Slurm's job states, with their short forms. Filters may name any of them."""
 _REASONS = {
     "FAILED": "NonZeroExitCode",
     "TIMEOUT": "TimeLimit",
@@ -84,11 +90,13 @@ _WAIT_REASONS = {
     "time-limit": "PartitionTimeLimit",
     "unfit": "BadConstraints",
 }
-"""By the reason in the leader's queue. Any other is `Resources`."""
+"""Slurm's reason for a wait, by the reason in the leader's queue. Any other is `Resources`."""
 
 
 class Place(msgspec.Struct, frozen=True):
-    """A part of a row of the query `queue`. The defaults stand for a job that is not in it."""
+    """A waiting job's place in the leader's queue: a part of a row of the query `queue`. The defaults stand for a job
+    that is not in it.
+    """
 
     place: int = 0
     length: int = 0
@@ -98,7 +106,9 @@ class Place(msgspec.Struct, frozen=True):
 
 
 class TaskAttempt(NamedTuple):
-    """One task of the batch. It has no CPUs while it is queued behind another. Only the history has its use."""
+    """One task of the batch behind a Slurm job. It has no CPUs while it is queued behind another. Only the history has
+    its use of resources.
+    """
 
     task_id: str
     host: str
@@ -109,7 +119,7 @@ class TaskAttempt(NamedTuple):
     memory_peak_bytes: int = 0
     agent_id: str = ""
     container_id: str = ""
-    """These two lead to its sandbox. The leader adds them only on request."""
+    """With the agent's id, this leads to the task's sandbox. The leader adds both only on request."""
 
     @property
     def is_queued(self) -> bool:
@@ -141,7 +151,7 @@ class _Row(msgspec.Struct):
 
 
 class ListingEntry(NamedTuple):
-    """One line of a listing. Only waiting tasks share one."""
+    """One line of `squeue` or `sacct`: a job, a task of an array, or an array's waiting tasks."""
 
     job: SlurmJobRow
     indexes: Sequence[int]
@@ -154,7 +164,7 @@ class ListingEntry(NamedTuple):
 
     @property
     def id(self) -> str:
-        """`7`, `7_3` or `7_[4-9%2]`; for a component, `7+1`."""
+        """The entry's id: `7`, `7_3` or `7_[4-9%2]`; for a component, `7+1`."""
         if self.job.component is not None:
             return f"{self.job.number}+{self.job.component}"
         if not self.job.request.array:
@@ -165,7 +175,7 @@ class ListingEntry(NamedTuple):
 
     @property
     def index_text(self) -> str:
-        """`3` or `4-9%2`."""
+        """The entry's indexes in its array: `3` or `4-9%2`."""
         text = array_text(runs_of(self.indexes))
         if len(self.indexes) > 1 and self.job.max_running:
             text += f"%{self.job.max_running}"
@@ -191,7 +201,7 @@ class ListingEntry(NamedTuple):
 
     @property
     def place(self) -> Place:
-        """Where it stands in the queue."""
+        """The entry's place in the queue."""
         return self.job.place if self.state == PENDING else Place()
 
     def by_component(self) -> list[ListingEntry]:
@@ -205,7 +215,9 @@ class ListingEntry(NamedTuple):
 
 
 class SlurmJobRow:
-    """A job or an array. Raises ValueError or InvalidInput for a row that `sbatch` has not caused."""
+    """A Slurm job or job array, parsed from a row of the leader's query. Raises ValueError or InvalidInput for a row
+    that `sbatch` has not caused.
+    """
 
     def __init__(self, data: Mapping[str, Any]) -> None:
         row = msgspec.convert(data, _Row)
@@ -415,7 +427,7 @@ def jobs_of(rows: Iterable[Mapping[str, Any]]) -> Iterator[SlurmJobRow]:
 
 
 class JobId(NamedTuple):
-    """An id as users write it: a raw id, or an array's with indexes."""
+    """A Slurm job id as users write it: a raw id, or an array's id with indexes."""
 
     number: int
     indexes: frozenset[int] | None = None

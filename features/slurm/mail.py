@@ -1,4 +1,4 @@
-"""`--mail-type` and `--mail-user`: which mails are due between two listings of a job."""
+"""Slurm's `--mail-type` and `--mail-user`: works out which mails are due between two listings of a job."""
 
 from __future__ import annotations
 
@@ -18,18 +18,20 @@ from mesos_actor.features.slurm.options import BadOption
 from mesos_actor.features.slurm.request import NEVER
 
 LABEL = "slurm/mail"
-"""Marks the framework of a job that wants mail, so that the leader need not read requests."""
+"""The label that marks the framework of a job that wants mail, so that the leader need not read the jobs' requests."""
 QUERY = "slurm/mail"
-"""Only a leader with a mail program has this query."""
+"""The name of a query that only a leader with a mail program has."""
 _ALL = ("BEGIN", "END", "FAIL", "INVALID_DEPEND", "REQUEUE", "STAGE_OUT")
 _PERCENTS = {"TIME_LIMIT_50": 50, "TIME_LIMIT_80": 80, "TIME_LIMIT_90": 90}
 _TYPES = (*_ALL, "TIME_LIMIT", *_PERCENTS, "ARRAY_TASKS")
 JOB_TIMEOUT_S = 300
-"""For the mails of one change of one job. Then the next job has its turn."""
+"""The time limit for sending the mails of one change of one job. Then the next job has its turn."""
 
 
 class Mail(NamedTuple):
-    """`event` is Slurm's word, such as `Began`. A summary is about a whole array, of which `entry` is one task."""
+    """One notification mail about a Slurm job. `event` is Slurm's word, such as `Began`. A summary is about a whole
+    array, of which `entry` is one task.
+    """
 
     entry: ListingEntry
     event: str

@@ -1,5 +1,6 @@
-"""The leader's part in mail. It notes which jobs that want mail have changed, and gives its port `mail` their rows of
-`query` from before and after. A process of the port reads them, so a user's log cannot delay the leader.
+"""The part of the leader that triggers mail about Slurm jobs. It notes which jobs that want mail have changed, and
+gives its port `mail` their rows of `query` from before and after. A process of the port reads them, so a user's log
+cannot delay the leader.
 
 Nothing is stored. A new leader begins with the jobs as they are, so a change of leader can lose mails.
 """
@@ -24,16 +25,23 @@ from mesos_actor.protocol.messages.registry import ClusterRecords, Command, Fram
 from mesos_actor.protocol.senders import Sender
 
 PORT = local("mail")
+"""The address of the port that runs the mail program."""
 COLLECT_US = SECOND_US
+"""How long changes of jobs are collected before their mails are sent."""
 CLOCK_US = 30 * SECOND_US
 """How often running jobs are looked at for TIME_LIMIT_50 and the like."""
 MAX_BATCH_BYTES = 4 << 20
+"""The size above which one SendMail takes no further change."""
 MAX_WATCHED_BYTES = 256 << 20
-"""Ended jobs stay until their turn, so a mail program that is too slow would let them add up."""
+"""Limit on the memory of the jobs that are watched for mail. Ended jobs stay until their turn, so a mail program that
+is too slow would let them add up.
+"""
 
 
 class Mailer:
-    """A part only of masters that have a mail program. Keeps at most one SendMail in flight."""
+    """The part of the leader that watches Slurm jobs for changes that need a mail; only masters with a mail program
+    have it. It keeps at most one SendMail in flight.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._cluster = term.cluster

@@ -9,7 +9,9 @@ from mesos_actor.protocol.errors import InvalidInput
 
 _WORD = re.compile(r"(?:\\.|'[^']*'|\S)+")
 _SPECIAL = re.compile(r"\\.|'[^']*'|%[to]")
-"""As in Slurm, double quotes are ordinary characters."""
+"""The pattern of the escapes, quotes and placeholders in a command. As in Slurm, double quotes are ordinary
+characters.
+"""
 
 
 def parse_programs(text: str, tasks: int, arguments: Sequence[str]) -> list[list[str]]:

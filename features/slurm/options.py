@@ -1,4 +1,5 @@
-"""Reads options as getopt_long(3) does, the directives of a script, and Slurm's units.
+"""Parsers for the options of Slurm's commands (as getopt_long(3) reads them), for a script's directives, and for
+Slurm's units.
 
 The options are in `known_options`. Some may have a value or not, which Python's `getopt` lacks before 3.14.
 """
@@ -16,7 +17,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.priorities import nice_error
 
 Options = dict[str, str]
-"""By long name. An option without a value has an empty text."""
+"""The values of a command's options, by long name. An option without a value has an empty text."""
 
 INVALID_GRES = "Invalid generic resource (gres) specification"
 _LISTS = ("jobs", "mail-type")
@@ -64,11 +65,13 @@ _KIB_PER_UNIT = {"K": 1, "M": 1 << 10, "G": 1 << 20, "T": 1 << 30}
 
 
 class BadOption(InvalidInput):
-    """An option or a directive is unknown, not supported, or has an invalid value."""
+    """The error for a Slurm option or directive that is unknown, not supported, or has an invalid value."""
 
 
 class Gres(NamedTuple):
-    """How much of a generic resource an option such as `--gpus=a100:2` asks for. An empty `kind` is any."""
+    """The type and amount of a generic resource that an option such as `--gpus=a100:2` asks for. An empty `kind` is
+    any.
+    """
 
     kind: str
     number: int

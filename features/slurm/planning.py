@@ -1,4 +1,4 @@
-"""Turns the options of `sbatch` or `srun` into a request and a batch."""
+"""Turns the options of `sbatch` or `srun` into a Slurm job's `Request`, and the batch that runs it."""
 
 from __future__ import annotations
 
@@ -44,13 +44,17 @@ from mesos_actor.protocol.ids import plain_name
 from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
 
 KILL_WAIT_S = 30
+"""A job's grace period from SIGTERM to SIGKILL: Slurm's KillWait."""
 WARNING_SIGNAL = "WINCH"
-"""What the agent sends to the node's process, which passes the job's own signal on."""
+"""The signal with which the agent warns the node's process of the time limit. That process then sends the job's own
+signal.
+"""
 EARLIEST_WARNING_S = 30
 """A warning that would be due before the start comes after this time, as it does with Slurm's period of checks."""
 MEM_PER_CPU_MIB = 1_024
-"""The default in a cluster without hosts."""
+"""The default memory for each CPU in a cluster without hosts."""
 MAX_GANG_ARRAY = 1_000
+"""The most tasks of an array whose jobs each have several nodes."""
 _OPTION_VARIABLES = {
     "cpus-per-task": "SLURM_CPUS_PER_TASK",
     "ntasks-per-node": "SLURM_NTASKS_PER_NODE",
@@ -71,12 +75,12 @@ _MEMORY_VARIABLES = {
     "mem-per-cpu": "SLURM_MEM_PER_CPU",
     "mem-per-gpu": "SLURM_MEM_PER_GPU",
 }
-"""The same for sizes, which it gets in MiB."""
+"""Option for a size -> the variable in which the job gets its value, in MiB."""
 _NOTED_OPTIONS = ("constraint", "exclude", "exclusive", "gres", "nodelist", "wckey")
 
 
 class Origin(NamedTuple):
-    """Who submits what, where and when."""
+    """The circumstances of a Slurm job's submission: its user, command, place and time."""
 
     user: str
     submit_host: str
@@ -87,7 +91,7 @@ class Origin(NamedTuple):
 
 
 class NodeLayout(NamedTuple):
-    """The number of tasks on each node, and what each node gives."""
+    """The layout of a Slurm job: the number of tasks on each node, and the resources that each node gives."""
 
     layout: list[int]
     cpus: int
@@ -103,7 +107,9 @@ class NodeLayout(NamedTuple):
 
 
 class JobPlan(NamedTuple):
-    """A request, and the keys that its batch's groups share. `fits` is False if the present hosts can never run it."""
+    """The plan for a Slurm job: its `Request`, and the keys that its batch's groups share. `fits` is False if the
+    present hosts can never run it.
+    """
 
     request: Request
     group: dict[str, Any]

@@ -39,12 +39,15 @@ if TYPE_CHECKING:
 
 
 MAX_TASKS = 10_000
+"""The most tasks that one job's row lists."""
 MAX_LOG_BYTES = 8 << 20
-"""Of one job, so that its row fits in a message. The log of the largest array that `sbatch` takes is shorter."""
+"""Limit on the log in one job's row, so that the row fits in a message. The log of the largest array that `sbatch`
+takes is shorter.
+"""
 
 
 class JobQuery:
-    """Adds the query to a leader's term."""
+    """The part of the leader that answers the query `slurm/jobs`."""
 
     def __init__(self, term: LeaderTerm) -> None:
         term.operators.add_query(QUERY, (_jobs, number_position))

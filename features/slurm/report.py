@@ -1,4 +1,6 @@
-"""What a report says about a job of `sbatch`: the user's script, its error files, and `sbatch` for a rerun."""
+"""The Slurm-specific parts of a job's report: the user's script, its error files, and the `sbatch` command
+for a rerun.
+"""
 
 from __future__ import annotations
 
@@ -26,11 +28,12 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 OPTIONS_LABEL = "slurm/options"
-"""The options of the command line of `sbatch` that a rerun repeats, as JSON."""
+"""The label that holds the options of `sbatch` which a rerun repeats, as JSON."""
 MAX_LABEL_BYTES = 2_000
+"""Limit on the value of OPTIONS_LABEL. A job with longer options gets no such label."""
 _ONLY_ONCE = ("array", "begin", "dependency", "hold", "parsable", "quiet", "wait", "wrap")
 _ARGUMENTS = "arguments"
-"""Stands among those options if the script had arguments."""
+"""The key that is among the options in OPTIONS_LABEL if the script had arguments."""
 _VARIABLES = "VARIABLES"
 _WRAPPED = "wrap"
 _PIPED = "sbatch"
@@ -56,7 +59,9 @@ def slurm_origin(job: JobRow, spec: BatchSpec | None) -> Origin | None:
 
 
 class SlurmOrigin(Origin):
-    """A rerun of such a job is a new job, as in Slurm."""
+    """The source of a report's details about a job that Slurm's commands have submitted. A rerun of such a job is a new
+    job, as in Slurm.
+    """
 
     def __init__(self, job: JobRow, spec: BatchSpec | None, request: Request) -> None:
         super().__init__(job, spec)

@@ -1,4 +1,5 @@
-"""What `sbatch` or `srun` has asked for, and the ids that follow from it. Each job's task imports this; keep it light.
+"""A Slurm job as `sbatch` or `srun` has submitted it, and the ids that follow from it. Each job's task imports this;
+keep it light.
 
 A job's id is its framework's number. The tasks of an array have the numbers that follow, but the last has the array's.
 """
@@ -12,15 +13,19 @@ from typing import NamedTuple
 from mesos_actor.protocol.environment import PYTHON
 
 NODE_COMMAND = ("/bin/sh", "-c", f'exec "${PYTHON}" -E -P -m mesos_actor.slurm_node')
+"""The command of a job's task on each node."""
 PLAIN_COMMAND = (*NODE_COMMAND, "plain")
-"""The shell's $0 tells an agent that it may start the script itself."""
+"""The command of a plain job's task. The shell's $0 tells an agent that it may start the script itself."""
 LABEL = "slurm/request"
 """The label of the job's framework that holds its request, as JSON."""
 MAX_ARRAY_TASKS = 100_000
+"""The most tasks of a job array."""
 NO_INDEX = 4_294_967_294
 """The index of a job that is no array: Slurm's NO_VAL."""
 WAITS = "Dependency"
+"""Slurm's reason for a job that waits for a dependency."""
 NEVER = "DependencyNeverSatisfied"
+"""Slurm's reason for a job whose dependency can never be satisfied."""
 
 
 class TaskDependency(NamedTuple):
@@ -41,7 +46,7 @@ class TaskDependency(NamedTuple):
 
 
 class Component(NamedTuple):
-    """A part of a heterogeneous job."""
+    """One component of a heterogeneous Slurm job."""
 
     name: str
     node_count: int
@@ -49,7 +54,9 @@ class Component(NamedTuple):
 
 
 class Request(NamedTuple):
-    """A job as it was submitted. Whoever sees the job can read this, so it has no script, arguments or variables."""
+    """A Slurm job as it was submitted. Whoever sees the job can read this, so it has no script, arguments or
+    variables.
+    """
 
     name: str
     user: str
@@ -63,11 +70,11 @@ class Request(NamedTuple):
     layout: list[int]
     """The number of tasks on each node."""
     cpus: int
-    """For each node, like `mem_mib` and `gpus`. An exclusive job has at least these."""
+    """The CPUs of each node; `mem_mib` and `gpus` are for each node too. An exclusive job has at least these."""
     mem_mib: int
     gpus: int
     limit_s: int
-    """0: none."""
+    """The time limit; 0: none."""
     variables: dict[str, str]
     """The variables that are set only because an option was given, such as SLURM_NTASKS."""
     files: list[str]
@@ -101,7 +108,7 @@ class Request(NamedTuple):
     mail_types: list[str] = []
     mail_user: str = ""
     components: list[Component] = []
-    """Of a heterogeneous job, in the order of their nodes."""
+    """The components of a heterogeneous job, in the order of their nodes."""
     is_allocation: bool = False
     """The job is that of `salloc`, and its script only waits."""
 

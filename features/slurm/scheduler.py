@@ -50,7 +50,9 @@ from mesos_actor.protocol.validation.task_queue import MAX_QUEUED_INDEXES
 POLL = "awaited-tasks/"
 """The timer that polls the jobs of task dependencies. With a job's number, the id of that query."""
 MIN_POLL_S = 1.0
+"""The first interval at which the jobs of task dependencies are polled."""
 MAX_POLL_S = 15.0
+"""The longest interval at which the jobs of task dependencies are polled."""
 _LIMITS = {
     Reason.IDLE_LIMIT_REACHED: "TIMEOUT 0:0",
     Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0",
@@ -85,7 +87,9 @@ def _was_released(status: Status, end: AttemptEnd) -> bool:
 
 
 class SlurmState(BatchState):
-    """The `why` of a failed instance's record is its ending."""
+    """The state of the batch behind a Slurm job. The `why` of a failed instance's record is Slurm's state and exit
+    code.
+    """
 
     def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes], request: Request) -> None:
         self.request = request
@@ -280,7 +284,9 @@ class GatedState(SlurmState):
 
 
 class SlurmJob(Batch):
-    """Runs the spec that `planning.batch_of` returns. Raises InvalidInput for any other."""
+    """The scheduler of one Slurm job, which runs the spec that `planning.batch_of` returns. Raises InvalidInput for any
+    other.
+    """
 
     state: SlurmState  # pyright: ignore[reportIncompatibleVariableOverride]
 
@@ -311,7 +317,7 @@ class SlurmJob(Batch):
             super().on_timer(name)
 
     def _poll_awaited_tasks(self) -> None:
-        """The longer nothing changes, the less often it asks."""
+        """Query the awaited jobs, the less often the longer nothing changes."""
         needs_starts = any(dependency.kind == "after" for dependency in self.request.task_dependencies)
         detail = "ended_tasks" if needs_starts else "no_tasks"
         polled = self.state.polled()

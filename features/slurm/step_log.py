@@ -10,27 +10,30 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 MAX_NAME_CHARS = 100
+"""Limit on a step's name in the log."""
 
 
 class TaskExit(NamedTuple):
-    """How one task of a step has ended, and what it has used."""
+    """The exit code of one task of a Slurm step, and the resources that the task has used."""
 
     rank: int
     node: str
     code: int
-    """Negative: the number of a signal."""
+    """The exit status, or the negated number of a signal."""
     user_ms: int = 0
     system_ms: int = 0
     max_rss_bytes: int = 0
 
 
 class StepRecord(NamedTuple):
-    """One line. It replaces an earlier one with its number."""
+    """One line of a Slurm job's step log, which describes a step. It replaces an earlier line with the same step
+    number.
+    """
 
     number: int
     name: str
     nodes: str
-    """As a list of hosts: `n[1-2]`."""
+    """The step's nodes, as a list of hosts: `n[1-2]`."""
     node_count: int
     tasks: int
     cpus: int
@@ -38,7 +41,7 @@ class StepRecord(NamedTuple):
     limit_s: int
     started_s: int
     first_node: int = 0
-    """Its position in the job."""
+    """The position of the step's first node in the job."""
     ended_s: int = 0
     state: str = "RUNNING"
     exit_code: str = "0:0"

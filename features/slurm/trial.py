@@ -1,4 +1,4 @@
-"""The leader's answer to `--test-only`: when a job would start if it were submitted now.
+"""The leader's answer to Slurm's `--test-only`: a forecast of when a job would start if it were submitted now.
 
 The job stands in the queue of one forecast, so fair share, quotas and backfill count as for a real one.
 """
@@ -35,7 +35,9 @@ class _Trial(NamedTuple):
 
 
 class TrialQuery:
-    """`match` has a `demand` as JSON, and `nice`. The one row is a `Place`. No row means: ask again soon."""
+    """The leader's query that forecasts when a Slurm job would start. `match` has a `demand` as JSON, and `nice`. The
+    one row is a `Place`. No row means: ask again soon.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self._trial: _Trial | None = None

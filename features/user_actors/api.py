@@ -20,7 +20,8 @@ class ActorError(MesosActorError):
 
 
 class Rejected(ActorError):
-    """The actor refused the call, and keeps running. Raise it in a handler for an expected error.
+    """The error for a call that the actor has refused; the actor keeps running. Raise it in a handler for an expected
+    error.
 
     Also raised for an unknown handler, and for arguments that do not match the handler's annotations, and
     for a result that cannot be sent.
@@ -28,15 +29,21 @@ class Rejected(ActorError):
 
 
 class ActorCrashed(ActorError):
-    """The handler raised an exception, so the actor is left to its supervisor. The text has the traceback."""
+    """The error for a call whose handler raised an exception, which leaves the actor to its supervisor. The text has
+    the traceback.
+    """
 
 
 class NotDelivered(ActorError):
-    """The call has not run and never will: the actor has ended or does not exist, or the timeout came first."""
+    """The error for a call that has not run and never will: the actor has ended or does not exist, or the timeout came
+    first.
+    """
 
 
 class OutcomeUnknown(ActorError):
-    """The call may or may not have run: the actor's process or host was lost, or the timeout came first."""
+    """The error for a call that may or may not have run: the actor's process or host was lost, or the timeout came
+    first.
+    """
 
 
 A = TypeVar("A", bound="Actor")
@@ -181,7 +188,7 @@ class Ref(Generic[A]):
 
 
 class Group(Generic[A]):
-    """The references of a group's members, in the order of their spawning. It can be sent and persisted."""
+    """The references to the actors of a group, in the order of their spawning. It can be sent and persisted."""
 
     __slots__ = ("members",)
 
@@ -284,7 +291,9 @@ class SpawnOptions(TaskOptions, total=False):
 
 
 class DeadLetter(msgspec.Struct, frozen=True):
-    """A `tell` that has failed. The class of `error` says whether its handler has run."""
+    """A report of a `tell`, a one-way call to an actor, that has failed. The class of `error` says whether its handler
+    has run.
+    """
 
     to: str
     """The name of the actor that was told."""
@@ -298,7 +307,9 @@ class DeadLetter(msgspec.Struct, frozen=True):
 
 
 class ActorServices(Sender, Protocol):
-    """What an incarnation provides to its actor; see the methods of `Actor` with the same names."""
+    """The interface of the services that a user's actor gets from its runtime; see the methods of `Actor` with the same
+    names.
+    """
 
     name: str
     now_s: float

@@ -1,4 +1,5 @@
-"""The sending side of calls: finds each actor, delivers its calls in order, and gives each call one outcome.
+"""The sending side of calls to users' actors: finds each actor, delivers its calls in order, and gives each call one
+outcome.
 
 A **channel** is the sequence of calls to one actor. It has a **session** with one incarnation at a time, in which lost
 frames are repeated and no call starts twice. When the session ends, the calls that certainly did not start go to the
@@ -32,25 +33,37 @@ from mesos_actor.features.user_actors.frames import (
 TICK_S = 0.05
 """The interval of `on_tick` while the caller is busy."""
 FRESH_S = 0.5
-"""After a longer silence, calls wait for a sign of life. A call sent to a dead incarnation would end as unknown."""
+"""The silence of an actor after which calls wait for a sign of life. A call sent to a dead incarnation would end as
+unknown.
+"""
 FIRST_POLL_S = 0.2
+"""The time without a reply after which an actor is first polled."""
 MAX_POLL_S = 1.6
+"""The longest pause of the exponential back-off between polls of an actor."""
 FIRST_LOOKUP_S = 0.05
+"""The first pause between lookups of an actor's address."""
 MAX_LOOKUP_S = 1.0
+"""The longest pause of the exponential back-off between lookups of an actor's address."""
 REDIAL_S = 10.0
+"""The time after which a silent link is first dialled again."""
 MAX_REDIAL_S = 80.0
-"""A silent link is dialled again after this time, which doubles so that a large frame can pass a slow link."""
+"""The longest time before a silent link is dialled again. The time doubles, so that a large frame can pass a
+slow link.
+"""
 REPORT_S = 10.0
 """The user is told once about calls that have waited this long for an actor's start or first reply."""
 IDLE_S = 60.0
 """An unused channel is closed after this time."""
 MAX_FRAMES_IN_FLIGHT = 8
-"""Further calls wait, and then share a frame."""
+"""Limit on a channel's unconfirmed frames. Further calls wait, and then share a frame."""
 CONFIRM_AT_ONCE_BYTES = 256 << 10
+"""The size of a reply above which its results are confirmed at once."""
 
 
 class Dialer(Protocol):
-    """A process's links to workers, its large values, and its log. Frames may be lost."""
+    """The interface to a process's links to the workers of actors, to its large values, and to its log. Frames may be
+    lost.
+    """
 
     @property
     def outbox(self) -> Outbox: ...
@@ -63,13 +76,15 @@ class Dialer(Protocol):
 
 
 class CallerHost(Dialer, Protocol):
-    """What a caller needs from its process. Questions may be lost too."""
+    """The interface through which a `Caller` uses its process, which also looks actors up. Lookups may be lost, like
+    frames.
+    """
 
     def look_up(self, number: int, names: tuple[str, ...]) -> None: ...
 
 
 class Call(msgspec.Struct, eq=False):
-    """One call. `on_end` is called exactly once, with the outcome and its data."""
+    """One call to a user's actor. `on_end` is called exactly once, with the outcome and its data."""
 
     to: str
     handler: str
@@ -127,8 +142,9 @@ class _Channel:
 
 
 class Caller:
-    """Makes the calls of one program or incarnation. `identity` is unique in the namespace and has no slash. Actors
-    keep its results through a silence of `keep_s`."""
+    """The client side of the protocol for calling actors, which makes the calls of one program or incarnation.
+    `identity` is unique in the namespace and has no slash. Actors keep its results through a silence of `keep_s`.
+    """
 
     def __init__(self, identity: str, host: CallerHost, keep_s: int = 0) -> None:
         self._keep_s = keep_s

@@ -1,4 +1,4 @@
-"""The part of a program that speaks with the supervisor and with actors."""
+"""The part of a user's program that communicates with its actors and their supervisor."""
 
 from __future__ import annotations
 
@@ -39,15 +39,21 @@ from mesos_actor.protocol.senders import Sender
 ANSWER_US = SECOND_US
 """After this time without an answer, the next master is asked."""
 FIRST_REPEAT_US = 2 * SECOND_US
+"""The time after which a request is first sent again to a silent master."""
 MAX_REPEAT_US = 16 * SECOND_US
-"""A master that has a request and is silent gets copies ever more rarely, because they would make it slower."""
+"""The longest pause of the exponential back-off between repeats of a request. Frequent repeats would make a silent
+master slower.
+"""
 RETRY_US = 50_000
 """The delay after a master has said that it, or the supervisor, is not ready. It grows to 8 times this."""
 SUBMIT_AGAIN_US = 2 * SECOND_US
 """A supervisor that is unavailable this long may have ended, so its job is submitted again."""
 MAX_FULL = 30
-"""A submission fails after so many answers "full", which a leader of 0.6 also gives while it hands over."""
+"""The number of answers "full" after which a submission fails. A leader of 0.6 also gives that answer while it hands
+over.
+"""
 LOOKUP_S = 3.0
+"""The timeout of one lookup of actors at the supervisor."""
 OUTPUT_S = 1.0
 """The interval of the heartbeats of a program that shows the output of its own actors, which their answers bring."""
 
@@ -55,7 +61,7 @@ OnAnswer = Callable[[list[Location] | MesosActorError], None]
 
 
 class ClientHost(Protocol):
-    """What a `Client` needs from its process."""
+    """The interface through which a program's `Client` of actors uses its process."""
 
     @property
     def now_s(self) -> float: ...
@@ -64,7 +70,9 @@ class ClientHost(Protocol):
 
 
 class Client:
-    """Makes the calls and requests of the program `identity`, and shows the supervisor that the program is alive."""
+    """The client of actors in the program `identity`: it makes the program's calls and requests, and sends heartbeats
+    to the supervisor.
+    """
 
     def __init__(self, identity: str, host: ClientHost, dialer: Dialer, failover_timeout_s: float = 0) -> None:
         self.caller = Caller(identity, self, math.ceil(failover_timeout_s))
@@ -157,7 +165,9 @@ class Client:
 
 
 class ClientCallbacks(Callbacks):
-    """Runs a `Client` under a `ClientActor`. Other threads `post` functions that take the client."""
+    """The callbacks that run a program's `Client` of actors under a `ClientActor`. Other threads `post` functions that
+    take the client.
+    """
 
     slow_callback_s = 5.0
 
@@ -193,7 +203,9 @@ class _Pending(msgspec.Struct):
 
 
 class ClientActor(CallbackActor):
-    """Carries a client's requests to the supervisor through the leading master, and submits the supervisor's job."""
+    """The actor that carries a program's requests to the actors' supervisor through the leading master, and submits the
+    supervisor's job.
+    """
 
     def __init__(
         self, author: ClientCallbacks, masters: Sequence[Address], spec: NamespaceSpec, host: CallbackHost | None = None

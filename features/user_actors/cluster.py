@@ -49,28 +49,34 @@ if TYPE_CHECKING:
 A = TypeVar("A", bound=Actor)
 
 DEFAULTS = {"cpus": 0.1}
+"""The default resources of an actor that differ from those of a task."""
 OF_THE_PROCESS = (
     *("container", "packages", "workdir", "uris", "cwd", "env_file", "secret_env"),
     *("user", "umask", "rlimits", "output"),
 )
 """The options that only a program on a real cluster can give an actor. A child has those of its parent."""
 MAX_ARGUMENTS_BYTES = MAX_RECORD_BYTES // 2
+"""Limit on the encoded arguments of a constructor that the supervisor stores."""
 CLOSE_S = 10.0
 """How long `close` waits for unfinished calls, and then for the supervisor."""
 LAST_OUTPUT_PAUSES_S = (0.02,) * 10 + (0.2,) * 19
-"""Between its questions whether the actors have ended, whose answers bring what `on_stop` has printed."""
+"""The pauses between the queries with which `close` checks whether the actors have ended. The answers bring what
+`on_stop` has printed.
+"""
 LEAVE_S = 2.0
-"""How long it waits for the supervisor after Ctrl-C."""
+"""How long `close` waits for the supervisor after Ctrl-C."""
 
 
 class Settleable(Answer[Any], Protocol):
-    """An answer that its cluster completes."""
+    """The interface of a call's future result, through which the cluster object completes it."""
 
     def settle(self, value: Any, error: BaseException | None) -> None: ...
 
 
 class Packed(NamedTuple):
-    """A class that is ready to be spawned: the `code` and `modules` of a `Spawn`, and the `workdir` of its `Spec`."""
+    """An actor's class in the form that is sent to workers: the `code` and `modules` of a `Spawn`, and the `workdir` of
+    its `Spec`.
+    """
 
     code: bytes
     modules: str = ""
@@ -78,7 +84,7 @@ class Packed(NamedTuple):
 
 
 class ClassTable:
-    """Stands for the classes' code where workers run in the program's own process."""
+    """A table of actors' classes that replaces their pickled code where workers run in the program's own process."""
 
     def __init__(self) -> None:
         self._classes: list[type[Actor]] = []

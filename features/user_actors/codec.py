@@ -38,21 +38,28 @@ from mesos_actor.protocol.errors import InvalidInput
 MAX_CACHED = 1_024
 """Limit on each cache of signatures and decoders."""
 _REF = 1
+"""The number of the msgpack extension type for references to actors."""
 _GROUP = 2
+"""The number of the msgpack extension type for groups."""
 _ARRAY = 3
+"""The number of the msgpack extension type for arrays."""
 _TEXT = 4
+"""The number of the msgpack extension type for values that travel as text."""
 _RANGE = 5
+"""The number of the msgpack extension type for ranges."""
 _DEQUE = 6
+"""The number of the msgpack extension type for deques."""
 _LARGE_ARRAY = 7
+"""The number of the msgpack extension type for large arrays."""
 _HANDLE = 8
-"""The msgpack extension types."""
+"""The number of the msgpack extension type for handles."""
 _ARGUMENTS = Decoder(tuple[list[msgspec.Raw], dict[str, msgspec.Raw]])
 _ARRAYS = Decoder(tuple[str, tuple[int, ...], bytes])
 _LARGE_ARRAYS = Decoder(tuple[str, tuple[int, ...], int])
 _MANIFESTS = Decoder(Manifest)
 _EXTENSIONS = Decoder(Ext)
 _PUT_LIBRARIES = ("pandas", "pyarrow", "torch")
-"""A parameter may be annotated with their classes, whose values arrive by `put`."""
+"""The libraries with whose classes a parameter may be annotated, although their values arrive only by `put`."""
 _LAYOUTS = Decoder(tuple[bytes, Layout])
 _ARRIVING = (*NATIVE, *TEXT_TYPES.values(), list, dict, range, deque, Counter, Ref, Group)
 """The classes of which a value can arrive for an annotation that msgspec does not know."""
@@ -230,7 +237,9 @@ def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
 
 
 class Codec:
-    """Decodes values for `sender`, who then holds the references in them. Its methods raise InvalidInput."""
+    """A decoder of the arguments, results and stored values of actors. The references in them then belong to `sender`.
+    Its methods raise InvalidInput.
+    """
 
     def __init__(self, sender: Sender, make_array: MakeArray) -> None:
         self._make_array = make_array

@@ -1,4 +1,5 @@
-"""The actors of one namespace: their specs and durable state, their current incarnations, and their supervision.
+"""The supervisor's directory of the actors of one namespace: their specs and durable state, their current incarnations,
+and their supervision.
 
 Restart types, strategies and restart intensity follow Erlang/OTP's `supervisor`. All changes go to `persist`; its user
 must send no answer before they are durable.
@@ -34,23 +35,31 @@ MAX_NAMESPACE_BYTES = 8 << 20
 ENTRY_BYTES = 1_000
 """Space that each new actor needs besides its constructor's arguments."""
 TENURE_MARGIN_S = 5.0
-"""Added to a tenure before its holder is replaced, for clocks that run at different rates and a deposed leader."""
+"""The time that is added to a tenure (a lease) before its holder is replaced, for clocks that run at different rates
+and a deposed leader.
+"""
 HEARTBEAT_S = 5.0
 """The interval at which a program shows that it is alive. Two are added to its failover timeout."""
 FIRST_BACKOFF_S = 0.1
-MAX_BACKOFF_S = 10.0
 """The delay of the second restart within the period, which doubles with each further one."""
+MAX_BACKOFF_S = 10.0
+"""The longest delay of the exponential back-off between an actor's restarts."""
 MAX_TOKENS = 200
-"""The requests that are remembered, to ignore their repetitions."""
+"""The number of requests that are remembered, to ignore their repetitions."""
 MAX_REMEMBERED = 200
 """Actors that have ended and have no state are remembered up to this number, for their reasons."""
 MAX_ENV_BYTES = 32 << 10
+"""Limit on an actor's encoded environment variables."""
 MAX_SURROUNDINGS_BYTES = 384 << 10
-"""They share one record with the arguments and the variables."""
+"""Limit on an actor's encoded container, files and other surroundings, which share one record with the arguments and
+the variables.
+"""
 MAX_OUTPUT_BYTES = 1 << 20
+"""Limit on the size of the output that waits for programs. The oldest is dropped."""
 MAX_OUTPUTS = 2_000
-"""Limits on the output that waits for programs. The oldest is dropped."""
+"""Limit on the number of pieces of output that wait for programs. The oldest is dropped."""
 MAX_REASON_CHARS = 2_000
+"""Limit on the text that says why an actor waits or has ended."""
 _ENTRY = "e/"
 _CODE = "c/"
 _STATE = "s/"
@@ -59,7 +68,7 @@ _TOKENS = "tokens"
 
 
 class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
-    """The stored part of an actor."""
+    """The supervisor's persistent record of one user's actor."""
 
     name: str
     life: str
@@ -99,7 +108,9 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
 
 
 class Directory:
-    """Starts from the records `kept`. Tenures and programs count as renewed at `now_s`, the start."""
+    """The supervisor's table of a namespace's actors, with their state and restart rules. It starts from the records
+    `kept`. Tenures and programs count as renewed at `now_s`, the start.
+    """
 
     def __init__(self, kept: Mapping[str, bytes], persist: Callable[[str, bytes | None], None], now_s: float) -> None:
         self._records = dict(kept)

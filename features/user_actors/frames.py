@@ -1,4 +1,4 @@
-"""The formats that callers, workers and the supervisor exchange, and their limits."""
+"""The messages that the callers, workers and supervisor of users' actors exchange, and their limits."""
 
 from __future__ import annotations
 
@@ -17,16 +17,23 @@ from mesos_actor.protocol.resources.bundle import Resources
 BATCH_BYTES = 1 << 20
 """A frame takes no further call or result above this size. Longer results travel in pieces of it."""
 MANIFEST = b"\xc1"
-"""Arguments with large values or handles are this byte, which msgpack never uses, and their `Manifest`."""
+"""The byte that begins arguments with large values or handles; their `Manifest` follows. msgpack never uses
+this byte.
+"""
 MAX_FRAME_BYTES = 8 * BATCH_BYTES
+"""Limit on the size of one frame between a caller and an actor."""
 MAX_WINDOW_CALLS = 2_048
 """Limit on the calls from one caller to one actor that were sent and have no result yet."""
 MAX_WINDOW_BYTES = 16 << 20
-"""No further call is sent above this size of such calls, and none starts above this size of unconfirmed results."""
+"""Limit on the size of one caller's unanswered calls to one actor, above which no further call is sent. No call starts
+above this size of unconfirmed results.
+"""
 MAX_RECORD_BYTES = 1_000_000
 """Limit on a persisted value, on an actor's pickled class, and on the arguments of its constructor."""
 MAX_KEY_CHARS = 128
+"""The longest key of a persisted value."""
 MAX_NAME_CHARS = 100
+"""The longest name of an actor, a group or a namespace."""
 MAX_NAMES = 1_000
 """Limit on the actors that one request names, and thus on a group that is spawned at once."""
 MAX_TEXT_CHARS = 8_000
@@ -34,7 +41,9 @@ MAX_TEXT_CHARS = 8_000
 PROGRAM = "program-"
 """The prefix of a program's identity, and thus of its channels."""
 TENURE_S = 20.0
-"""An incarnation runs handlers for this long after it has sent a report that the supervisor then confirmed."""
+"""The length of an incarnation's lease: it runs handlers for this long after it has sent a report that the supervisor
+then confirmed.
+"""
 
 RestartType = Literal["permanent", "transient", "temporary"]
 Strategy = Literal["one_for_one", "one_for_all", "rest_for_one"]
@@ -49,7 +58,7 @@ Port = Annotated[int, Meta(ge=1, le=65_535)]
 
 
 class Outcome(enum.IntEnum):
-    """How a call ended. The data of OK is the result; that of the others is a text."""
+    """The kind of outcome of a call to an actor. The data of OK is the result; that of the others is a text."""
 
     OK = 0
     REJECTED = 1
@@ -74,7 +83,9 @@ def joined(pieces: bytearray) -> bytes:
 
 
 class Request(Struct, array_like=True, frozen=True):
-    """A frame from a caller. Frames may be lost, repeated or reordered, because they state absolute positions."""
+    """A frame from a caller to an actor, which carries calls and confirms results. Frames may be lost, repeated or
+    reordered, because they state absolute positions.
+    """
 
     task_id: Token
     channel: Token
@@ -101,7 +112,7 @@ class Request(Struct, array_like=True, frozen=True):
 
 
 class Reply(Struct, array_like=True, frozen=True):
-    """A frame from an incarnation."""
+    """A frame from an actor's incarnation to a caller, which carries results and confirms calls."""
 
     task_id: Token
     channel: Token
@@ -128,7 +139,9 @@ class Reply(Struct, array_like=True, frozen=True):
 
 
 class LaneAddress(Struct, frozen=True):
-    """Where a worker listens. `secret` is the only client key that it admits; the supervisor never stores it."""
+    """The address and keys with which callers reach a worker of actors. `secret` is the only client key that it admits;
+    the supervisor never stores it.
+    """
 
     endpoint: Token
     key: Token = ""
@@ -139,7 +152,7 @@ class LaneAddress(Struct, frozen=True):
 
 
 class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """How an actor is started and supervised. `Cluster.spawn` describes the fields."""
+    """The settings with which an actor is started and supervised. `Cluster.spawn` describes the fields."""
 
     class_name: Token
     arguments: Blob
@@ -182,7 +195,9 @@ class Code(Struct, frozen=True):
 
 
 class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
-    """Starts those of the actors that do not run. A repeated `token` changes nothing."""
+    """A request to the supervisor to start those of these actors that do not run. A repeated `token` changes
+    nothing.
+    """
 
     token: Annotated[str, Meta(pattern=r"^[0-9a-f]{16}\Z")]
     names: Names
@@ -197,8 +212,9 @@ class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
 
 
 class Stop(Struct, frozen=True, tag="stop", tag_field="do"):
-    """Ends the named actors and those of `owner`, whose remaining descendants are in the answer. A repeated `token`
-    changes nothing."""
+    """A request to the supervisor to end the named actors and those of `owner`, whose remaining descendants are in the
+    answer. A repeated `token` changes nothing.
+    """
 
     token: Token
     names: Names = ()
@@ -207,18 +223,22 @@ class Stop(Struct, frozen=True, tag="stop", tag_field="do"):
 
 
 class Locate(Struct, frozen=True, tag="locate", tag_field="do"):
-    """Asks for the named actors, or with None for all. Also shows that the program `owner` is alive."""
+    """A query to the supervisor for the locations of the named actors, or with None of all. It is also the heartbeat of
+    the program `owner`.
+    """
 
     names: Names | None = None
     owner: Token = ""
 
 
 class Show(Struct, frozen=True, tag="show", tag_field="do"):
-    """Asks for every `ActorInfo`. Unlike a `Location`, it has no key, so the right to read the job suffices."""
+    """A query to the supervisor for the `ActorInfo` of every actor. Unlike a `Location`, it has no key, so the right to
+    read the job suffices.
+    """
 
 
 class ActorInfo(Struct, frozen=True):
-    """An actor as its supervisor sees it."""
+    """The status of an actor, as its supervisor reports it."""
 
     name: str
     """Its name in the namespace."""
@@ -241,7 +261,9 @@ class ActorInfo(Struct, frozen=True):
 
 
 class Location(Struct, frozen=True, omit_defaults=True):
-    """The answer about one actor. `life` differs between actors that had the same name one after the other."""
+    """The supervisor's answer about where one actor runs and what state it has. `life` differs between actors that had
+    the same name one after the other.
+    """
 
     info: ActorInfo
     life: str = ""
@@ -260,7 +282,7 @@ class Location(Struct, frozen=True, omit_defaults=True):
 
 
 class Assignment(Struct, frozen=True):
-    """The data of an actor's task."""
+    """The data of an actor's task, which tells the worker which actor to run."""
 
     name: str
     epoch: int
@@ -273,7 +295,9 @@ class Assignment(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True, tag=True):
-    """Renews an incarnation's tenure. If there are `changes`, they are its commit number `commit`."""
+    """A message from an actor's incarnation to the supervisor that renews its tenure (a lease). If there are `changes`,
+    they are its commit number `commit`.
+    """
 
     task_id: Token
     sent_s: float
@@ -286,7 +310,9 @@ class Report(Struct, frozen=True, tag=True):
 
 
 class Printed(Struct, frozen=True, tag=True):
-    """Output of an incarnation that has no session with its program. The supervisor keeps it for the program."""
+    """A message to the supervisor with the output of an actor's incarnation that has no session with its program. The
+    supervisor keeps it for the program.
+    """
 
     task_id: Token
     stdout: Blob
@@ -294,14 +320,16 @@ class Printed(Struct, frozen=True, tag=True):
 
 
 class OrderResult(Struct, frozen=True):
-    """The answer to a program's request, with the output that was kept for its `owner`."""
+    """The supervisor's answer to a program's request, with the output that was kept for its `owner`."""
 
     locations: list[Location]
     output: list[Printed] = []
 
 
 class Lookup(Struct, frozen=True, tag=True):
-    """An incarnation's question for other actors. The answer is `Found` with the same `number`."""
+    """A query from an actor's incarnation to the supervisor for the locations of other actors. The answer is `Found`
+    with the same `number`.
+    """
 
     task_id: Token
     number: Position
@@ -309,14 +337,16 @@ class Lookup(Struct, frozen=True, tag=True):
 
 
 class Delegate(Struct, frozen=True, tag=True):
-    """An incarnation's request, which it repeats until it is `Done`."""
+    """A message in which an actor's incarnation sends the supervisor a request, such as a `Spawn`. It is repeated until
+    `Done` arrives.
+    """
 
     task_id: Token
     order: Spawn | Stop
 
 
 class Done(Struct, frozen=True, tag=True):
-    """The answer to the request with this `token`."""
+    """The supervisor's answer to an actor's delegated request with this `token`."""
 
     task_id: str
     token: str
@@ -325,7 +355,9 @@ class Done(Struct, frozen=True, tag=True):
 
 
 class Start(Struct, frozen=True):
-    """All that an incarnation starts from."""
+    """A message from the supervisor with all that an actor's new incarnation starts from, such as its
+    persisted state.
+    """
 
     code: bytes
     arguments: bytes
@@ -333,7 +365,9 @@ class Start(Struct, frozen=True):
 
 
 class Grant(Struct, frozen=True, tag=True):
-    """The answer to the report of `sent_s`. It leaves only when `commit` is in the registry."""
+    """The supervisor's answer to the `Report` of `sent_s`, which renews the incarnation's tenure (a lease). It is sent
+    only when `commit` is in the registry.
+    """
 
     task_id: str
     sent_s: float
@@ -342,14 +376,16 @@ class Grant(Struct, frozen=True, tag=True):
 
 
 class Fence(Struct, frozen=True, tag=True):
-    """Tells an incarnation that it may commit nothing more, and must end."""
+    """A message from the supervisor that fences an actor's incarnation off: it may commit nothing more, and
+    must end.
+    """
 
     task_id: str
     reason: str
 
 
 class Found(Struct, frozen=True, tag=True):
-    """The answer to a `Lookup`."""
+    """The supervisor's answer to a `Lookup`, with the locations of actors."""
 
     task_id: str
     number: int
@@ -357,7 +393,7 @@ class Found(Struct, frozen=True, tag=True):
 
 
 class Remind(Struct, frozen=True, tag=True):
-    """Asks for a report, after a restart of the supervisor."""
+    """A message from a restarted supervisor that asks an actor's incarnation for a `Report`."""
 
     task_id: str
 
@@ -367,4 +403,6 @@ FromWorker = Printed | Report | Lookup | Delegate
 ToWorker = Grant | Fence | Found | Remind | Done
 encode = msgspec.msgpack.Encoder().encode
 REQUESTS = msgspec.msgpack.Decoder(Request)
+"""The decoder of callers' frames."""
 REPLIES = msgspec.msgpack.Decoder(Reply)
+"""The decoder of incarnations' frames."""

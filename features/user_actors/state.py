@@ -1,4 +1,5 @@
-"""The durable state of one incarnation: its records, their commits, and the outputs that wait for a commit.
+"""The durable state of one incarnation of a user's actor: its records, their commits, and the outputs that wait for a
+commit.
 
 One commit is in flight at a time, and the turns that end meanwhile share the next. A **receipt** is the result of a
 retryable call that has persisted something. It is part of the same commit, so a later incarnation answers the retry
@@ -19,22 +20,25 @@ from mesos_actor.protocol.errors import InvalidInput
 MAX_STATE_BYTES = 4 << 20
 """Limit on the keys and values that one actor persists."""
 RECORD_OVERHEAD_BYTES = 128
-"""Added to the size of each record, for the actor's name and the tables that hold the record."""
+"""The overhead that is added to the size of each record, for the actor's name and the tables that hold the record."""
 MAX_RECEIPT_BYTES = 4 << 10
-"""A larger result is not kept. Its retry is told only that the call has run."""
+"""The largest result that a receipt keeps. The retry of a call with a larger one is told only that the call has run."""
 MAX_RECEIPTS_BYTES = 512 << 10
 """Limit on all receipts. Above it, those of the channel that was idle longest are dropped."""
 RECEIPT_OVERHEAD_BYTES = 24
+"""The overhead that is added to the size of each receipt."""
 _VALUE = "u"
+"""The prefix of the keys of the records that hold the user's values."""
 _LAYOUT = "t"
+"""The prefix of the keys of the records that hold the layouts of the user's values."""
 _RECEIPTS = "r"
+"""The prefix of the key of the record that holds one channel's receipts."""
 _DROPPED = "d"
-"""Prefixes of the record keys: the user's values, their layouts, the receipts of one channel, and the last epoch that
-dropped any."""
+"""The prefix of the key of the record that holds the last epoch that dropped any receipts."""
 
 
 class StoredValue(msgspec.Struct, frozen=True):
-    """A persisted value. Its layout (value_types.py) is a record of its own."""
+    """An encoded value that an actor has persisted. Its layout (value_types.py) is a record of its own."""
 
     data: bytes
     layout: bytes | None = None
@@ -53,7 +57,9 @@ def record_bytes(key: str, value: bytes | None) -> int:
 
 
 class DurableState:
-    """The state of the incarnation `epoch`, which starts from `records`."""
+    """The persistent key-value state of an actor, with group commit, as its incarnation `epoch` holds it. It starts
+    from `records`.
+    """
 
     def __init__(self, records: Mapping[str, bytes], epoch: int) -> None:
         self.records = {key: value for key, value in records.items() if key[0] in (_VALUE, _LAYOUT)}

@@ -1,4 +1,6 @@
-"""The scheduler of a namespace of actors. The cluster runs it as a job, so it outlives programs and masters."""
+"""The supervisor: the scheduler of a namespace of users' actors. The cluster runs it as a job, so it outlives programs
+and masters.
+"""
 
 from __future__ import annotations
 
@@ -29,18 +31,25 @@ from mesos_actor.protocol.task_state import Source, TaskState, is_terminal, must
 from mesos_actor.protocol.validation.workdirs import WorkdirName, workdir_labels
 
 WORKER_MODULE = "mesos_actor.actor_worker"
+"""The module that an agent runs as a worker of actors."""
 WORKER = Environment().command(WORKER_MODULE).argv
+"""The command line of a worker in the agent's own Python environment."""
 WORKER_RESOURCES = Resources.of(mem=48)
 """A worker's own needs: a Python interpreter with our transport."""
 KILL_GRACE_S = 4.0
 """An incarnation that has not ended this long after a kill is blocked, and its worker is shut down."""
 SHUTDOWN_GRACE_MS = 2_000
+"""How long a worker that is shut down may take to exit."""
 FAILOVER_TIMEOUT_S = 10 * 365 * 86_400.0
-"""The actors' state is in the job's record, which must survive any outage."""
+"""The supervisor's failover timeout, in effect for ever. The actors' state is in the job's record, which must survive
+any outage.
+"""
 CHECK_S = 5.0
+"""The interval of the supervisor's periodic checks."""
 FIRST_LOOK_S = 2.0
+"""How long actors wait before the leader is first asked whether they fit."""
 NEXT_LOOK_S = 30.0
-"""While actors wait, the leader is asked whether they fit after this time, and then at this interval."""
+"""The interval at which the leader is asked again whether waiting actors fit."""
 IDLE_S = 60.0
 """The supervisor of an empty namespace ends after this time. The next program submits it again."""
 MAX_SHAPES = 20
@@ -52,14 +61,16 @@ _FROM_WORKER = msgspec.msgpack.Decoder(frames.FromWorker)
 
 
 class NamespaceSpec(msgspec.Struct, frozen=True):
-    """The spec of a supervisor's job."""
+    """The spec of the job that supervises one namespace of actors."""
 
     namespace: Name
     role: str = "*"
 
 
 class ActorSupervisor(BuiltInFramework):
-    """Launches the incarnations that its `Directory` needs, and answers programs and workers."""
+    """The scheduler that starts and restarts the actors of one namespace, as its `Directory` decides, and answers
+    programs and workers.
+    """
 
     def __init__(self, spec: NamespaceSpec) -> None:
         self.name = f"actors-{spec.namespace}"

@@ -1,5 +1,6 @@
-"""The receiving side of calls. The `Mailbox` queues each caller's calls once and in order, and keeps results until
-they arrive. `Turns` runs the user's handlers, coroutines and timers, with all effects of a turn or none."""
+"""The receiving side of calls to users' actors. The `Mailbox` queues each caller's calls once and in order, and keeps
+results until they arrive. `Turns` runs the user's handlers, coroutines and timers, with all effects of a turn or none.
+"""
 
 from __future__ import annotations
 
@@ -61,20 +62,21 @@ from mesos_actor.protocol.errors import InvalidInput, LocalError
 from mesos_actor.protocol.flow import Flow
 
 MAX_SESSIONS = 4_096
-"""Above this number, the session of the caller that was silent longest is forgotten."""
+"""Limit on an actor's sessions. Above it, the session of the caller that was silent longest is forgotten."""
 SESSION_S = 600.0
 """The session of a caller that is silent this long is forgotten, unless it has asked for more time."""
 MAX_QUEUED_BYTES = 64 << 20
-"""Above this size of waiting calls, further ones are not taken. Their callers repeat them."""
+"""Limit on the size of an actor's waiting calls, above which further ones are not taken. Their callers repeat them."""
 CALL_OVERHEAD_BYTES = 100
+"""The overhead that is added to the size of each waiting call."""
 FETCH_AHEAD_CALLS = 8
-"""The large values of so many of a caller's waiting calls are fetched together, up to about MAX_WINDOW_BYTES."""
+"""The number of a caller's waiting calls whose large values are fetched together, up to about MAX_WINDOW_BYTES."""
 CONSTRUCTOR = -1
 """The position under which the constructor's arguments are fetched."""
 
 
 class Session:
-    """The calls of one channel to this incarnation."""
+    """The state of one caller's sequence of calls to one incarnation of an actor."""
 
     def __init__(self, channel: str, number: int, ask: Callable[[Session, Question], None]) -> None:
         self.source = Source(partial(ask, self))
@@ -104,7 +106,9 @@ class Session:
 
 
 class Mailbox:
-    """The sessions of the incarnation `task_id`. `reply` sends a frame to a peer. Callers are served in turn."""
+    """The queue of incoming calls of an actor's incarnation `task_id`, with one session for each caller. `reply` sends
+    a frame to a peer. Callers are served round-robin.
+    """
 
     def __init__(
         self,
@@ -313,7 +317,7 @@ _INTERRUPTED = b"the call has started, but the actor ended while it awaited some
 
 
 class TurnsHost(Protocol):
-    """What turns need from their incarnation."""
+    """The interface of an actor's incarnation that `Turns`, the runner of its handlers, uses."""
 
     @property
     def outbox(self) -> Outbox: ...
@@ -329,7 +333,7 @@ class TurnsHost(Protocol):
 
 
 class Promise:
-    """An `Answer` inside an actor."""
+    """The awaitable result of a call that is made inside an actor; it implements `Answer`."""
 
     __slots__ = ("_ending", "waiters")
 
@@ -370,7 +374,9 @@ class _HandlerRun(msgspec.Struct, eq=False):
 
 
 class Turns:
-    """Provides the `ActorServices` of one instance of the user's class."""
+    """The runner of one actor's handlers, coroutines and timers, one turn at a time. It provides the actor's
+    `ActorServices`.
+    """
 
     def __init__(self, name: str, rng: random.Random, state: DurableState, mailbox: Mailbox, host: TurnsHost) -> None:
         self.name = name

@@ -1,4 +1,4 @@
-"""A worker: the process that runs one or more incarnations, as an executor of their supervisor.
+"""A worker: the process that runs one or more users' actors, as an executor of their supervisor.
 
 An incarnation is one start of an actor: it obtains its state and tenure, runs its turns, commits, and ends without
 losing a call.
@@ -39,12 +39,15 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 
 RENEW_S = TENURE_S / 5
+"""The interval at which an incarnation renews its tenure (a lease)."""
 FIRST_REPEAT_S = 0.25
+"""The time after which an unanswered report is first repeated."""
 MAX_REPEAT_S = 2.0
-"""An unanswered report is repeated after this time."""
+"""The longest pause between repeats of an unanswered report."""
 SLICE_S = 0.002
 """After running turns this long, an incarnation sends its results and lets its process do other work."""
 MAX_SLICE_TURNS = 1_000
+"""The most turns that an incarnation runs before it lets its process do other work."""
 MAX_HELD = 20_000
 """No turn starts while this many outputs wait for a commit."""
 OUTPUT_S = 0.25
@@ -52,11 +55,13 @@ OUTPUT_S = 0.25
 FINISH_S = 2.0
 """How long an ending incarnation waits for its started handlers, its last commit and its own calls."""
 FAREWELL_S = 1.0
-"""How long it then waits for its callers to confirm which of their calls have started."""
+"""How long an ending incarnation finally waits for its callers to confirm which of their calls have started."""
 
 
 class Platform(Dialer, Protocol):
-    """What incarnations need from their process. Frames may be lost."""
+    """The interface through which actors' incarnations use their process: its clock, threads and links. Frames may be
+    lost.
+    """
 
     @property
     def address(self) -> LaneAddress: ...
@@ -82,7 +87,7 @@ class Platform(Dialer, Protocol):
 
 
 class Observer(Protocol):
-    """Sees what incarnations do; the simulator's invariants are one."""
+    """Callbacks that observe what actors' incarnations do; the simulator's invariants implement them."""
 
     def on_loaded(self, incarnation: Incarnation) -> None: ...
     def on_turn(self, incarnation: Incarnation) -> None: ...
@@ -91,7 +96,9 @@ class Observer(Protocol):
 
 
 class Incarnation:
-    """The incarnation that runs as the task `task_id`. Call `advance` after each event, and at `due_s`."""
+    """One run of a user's actor from its start to its end, as the task `task_id`. Call `advance` after each event, and
+    at `due_s`.
+    """
 
     def __init__(
         self,
@@ -333,12 +340,13 @@ class Incarnation:
 IDLE_S = 2.0
 """A shared worker ends after this time without an actor."""
 MAX_STATUS_CHARS = 500
+"""Limit on the message in the status update of an actor's task."""
 _TO_WORKER = msgspec.msgpack.Decoder(frames.ToWorker)
 _IDLE = "/idle"
 
 
 class WorkerHost(Protocol):
-    """What a `Worker` needs besides its platform."""
+    """The interface of the executor that a `Worker` of actors uses, besides its platform."""
 
     def set_timer(self, name: str, delay_s: float) -> None: ...
     def to_supervisor(self, message: frames.FromWorker) -> None: ...
@@ -346,7 +354,9 @@ class WorkerHost(Protocol):
 
 
 class Worker:
-    """Passes events to the incarnations that they concern. A timer's name is a task id."""
+    """The core of a worker process for actors, which passes events to the incarnations that they concern. A timer's
+    name is a task id.
+    """
 
     def __init__(self, host: WorkerHost, platform: Platform, observer: Observer | None = None) -> None:
         self.incarnations: dict[str, Incarnation] = {}

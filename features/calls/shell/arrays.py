@@ -1,4 +1,5 @@
-"""Offers pickle the buffers of those arrays that do not offer them by themselves. Imports none of their libraries.
+"""Pickle reducers that expose the buffers of those arrays and tensors that do not expose them by themselves. Imports
+none of their libraries.
 
 Contiguous NumPy arrays of numbers need no help, and neither do whole Arrow arrays. pandas consists of those two.
 """
@@ -14,7 +15,7 @@ from typing import Any
 from mesos_actor.features.calls.values import MIN_BUFFER_BYTES
 
 Reduced = tuple[Any, ...] | None
-"""As from `__reduce__`; None leaves the object to pickle."""
+"""The result of a reducer, in the form of `__reduce__`; None leaves the object to pickle."""
 
 
 def _is_exactly(value: Any, module: str) -> bool:
@@ -107,7 +108,7 @@ _REDUCERS: dict[str, Callable[[Any], Reduced]] = {
     "TypedStorage": _reduce_typed_storage,
     "UntypedStorage": _reduce_storage,
 }
-"""By the name of the class."""
+"""The reducer for each kind of array, by the name of its class."""
 
 
 def reduce_array(value: Any) -> Reduced:

@@ -20,6 +20,7 @@ from mesos_actor.features.calls.shell.caches import (
 )
 
 IMAGE_WORKDIR = "MESOS_ACTOR_IMAGE_WORKDIR"
+"""The variable that holds the working directory of a worker's image, which is put on Python's path."""
 problems: list[str] = []
 """Why this process is not in the environment that was asked for. A worker refuses all work with this text."""
 

@@ -45,25 +45,32 @@ from mesos_actor.protocol.resources.text import size_text
 from mesos_actor.runtime.session import run_executor
 
 REPORT_S = 5.0
+"""The interval at which a worker reports the progress of its environment's build."""
 POLL_S = 0.1
+"""The interval at which a worker checks whether its environment's build has ended."""
 PROGRESS_S = 15.0
-"""uv prints nothing during a download or a compilation, so a build tells how far it is at this interval."""
+"""The interval at which a build reports how far it is, since uv prints nothing during a download or a compilation."""
 NEEDED = {"pyzmq": "zmq", "msgspec": "msgspec", "msgpack": "msgpack", "cloudpickle": "cloudpickle"}
 """The packages that workers and clients import, with their modules. Others would hide gaps in the user's list."""
 UV_DEFAULTS = {"UV_CONCURRENT_DOWNLOADS": "4", "UV_CONCURRENT_INSTALLS": "2", "UV_CONCURRENT_BUILDS": "1"}
-"""uv sizes itself by the host, and would exceed a small task's memory."""
+"""The default variables that limit uv's concurrency. uv sizes itself by the host, and would exceed a small task's
+memory.
+"""
 UV_DEFAULTS |= {"UV_SYSTEM_CERTS": "1", "UV_NATIVE_TLS": "1"}  # trust what the host trusts; the new and the old name
 UV_DEFAULTS |= {"UV_LINK_MODE": "hardlink"}  # eviction knows by the links which files are shared
 UV_DEFAULTS |= {"UV_PYTHON_DOWNLOADS": "never", "UV_PYTHON_PREFERENCE": "system"}
 EVICTION_S = 86_400
+"""The least time between two cache evictions that follow the installation of a project's own packages."""
 OWN_PACKAGES = "MESOS_ACTOR_OWN_PACKAGES"
 """The variable that tells a shared environment's Python where this task has installed the project's own packages."""
 _NO_SPACE = re.compile("No space left on device|[Qq]uota exceeded")
 
 
 class Builder(Executor):
-    """Stands in for a worker during a build, which may outlast the agent's registration timeout. It sends no update for
-    its tasks, so the agent delivers them again when the worker registers."""
+    """A placeholder executor that stays registered with the agent while a worker's Python environment is built, which
+    may outlast the registration timeout. It sends no update for its tasks, so the agent delivers them again when the
+    worker registers.
+    """
 
     def __init__(self, work: Callable[[Callable[[str], None]], None], sends_progress: bool) -> None:
         self._work = work

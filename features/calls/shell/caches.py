@@ -1,4 +1,4 @@
-"""Where a user's caches are on a host, and how a task finds and holds an environment in them."""
+"""The location of a user's caches on a host, and the functions that find and lock a Python environment in them."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ import sys
 from pathlib import Path
 
 PACKAGE = Path(__file__).parents[3]
+"""The directory of the installed package `mesos_actor`."""
 VERSION = f"{sys.version_info[0]}.{sys.version_info[1]}"
+"""This interpreter's Python version, such as `3.11`."""
 DESCRIPTION_FILE = "mesos-actor.json"
-"""Marks an environment as complete. Whoever uses the environment has a shared lock on it."""
+"""The file that marks an environment as complete. Whoever uses the environment has a shared lock on it."""
 
 
 def activate(directory: Path) -> str:

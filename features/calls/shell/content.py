@@ -94,7 +94,9 @@ class CallContent:
 
     @property
     def needs_own_task(self) -> bool:
-        """Whether its result concerns the worker, which does not see the results on the lane."""
+        """Whether the call must be a task, because the worker needs its result and does not see the results on the
+        lane.
+        """
         return self.keeping is not None or self.is_copy
 
     def for_lane_task(self) -> CallContent:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from mesos_actor.features.jobs.specs.jobs import TaskSpec
 
 MAX_REQUIREMENTS_BYTES = 900_000
-"""When compressed. They must fit into one record of the actors' supervisor."""
+"""Limit on an environment's compressed requirements. They must fit into one record of the actors' supervisor."""
 
 
 def describe_environment(

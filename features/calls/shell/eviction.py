@@ -1,4 +1,4 @@
-"""Deletes environments and large values that nothing uses: for their user, and for an agent whose disk is full.
+"""Cache eviction of unused Python environments and large values, run by their user, or by an agent whose disk is full.
 
 A user's environments share one cache of uv, and their files are hard links into that cache. So a package takes space
 once, and frees that space only when the package has left the last environment and uv's cache.
@@ -24,13 +24,17 @@ from typing import NamedTuple
 from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, PACKAGE
 
 DISK_SHARE = 10
-"""What a user's unused environments add to the latest one stays within one part in so many of their disk. So does
-what only uv's cache still has."""
+"""The inverse of the share of a disk that a user's unused environments may add to the latest one. The same share bounds
+the files that only uv's cache still has.
+"""
 MAX_CACHED = 32
-"""Bounds the time for measuring environments that differ little."""
+"""Limit on the number of cached environments, which bounds the time for measuring environments that differ little."""
 UV_CACHE = "uv"
+"""The name of uv's cache directory, beside the environments."""
 HELPER_TIMEOUT_S = 30
+"""The timeout of the helper process that deletes environments for an agent."""
 NO_GROUP = 65_534
+"""The id of the Unix group `nogroup`, which the helper process takes."""
 _NAME = re.compile("[0-9a-f]{32}")
 _CACHE = "mesos-actor/environments"
 
@@ -81,7 +85,7 @@ def remove_uv_cache(cache: Path) -> None:
 
 
 def _environments(cache: Path) -> list[Path]:
-    """Least recently started first."""
+    """Return the cached environments, least recently started first."""
     return sorted((path for path in cache.iterdir() if _NAME.fullmatch(path.name) and path.is_dir()), key=_last_use_s)
 
 
@@ -160,7 +164,7 @@ def free_environments(work_dir: Path, missing_bytes: int) -> bool:
 
 
 class _Place(NamedTuple):
-    """Where a cache may be: at the relative path `cache` in `base`, which must belong to the user."""
+    """A possible location of a user's cache: the relative path `cache` in `base`, which must belong to the user."""
 
     base: Path
     cache: str

@@ -63,9 +63,13 @@ __all__ = ["CallFuture", "ClusterExecutor", "RemoteError", "RemoteTraceback", "W
 MAX_PENDING = 10_000
 """Limit on unfinished calls, at which `submit` blocks."""
 LEAST_DEFAULT_MEM_MB = 256
+"""The least memory that a call gets when the user gives no `mem`."""
 LEAST_LANE_LIMIT_MS = 60_000
-"""A call on the lane shares its task's time with the calls of the two seconds before. A shorter limit would feel it."""
+"""The shortest time limit with which calls use the lane. A call on the lane shares its task's time with the calls of
+the two seconds before, which would distort a shorter limit.
+"""
 WORKER_MODULE = "mesos_actor.call_worker"
+"""The module that an agent runs as a worker of calls."""
 WORKER_MEM_MB = 64
 """A worker's memory overhead: a Python interpreter with our transport and cloudpickle."""
 

@@ -1,4 +1,6 @@
-"""The program of a `PythonExecutor`. It runs as the task, so the pickle comes from a user who may run commands here."""
+"""The main program of the process that runs a user's `PythonExecutor` on a host. It runs as the task, so the pickle
+comes from a user who may run commands here.
+"""
 
 from __future__ import annotations
 

@@ -66,6 +66,7 @@ MAX_STARTS = 10
 REFUSAL_WAIT_S = 10.0
 """How long calls wait for an agent with our Python version after another was refused."""
 BAD_AGENT_REFUSE_S = 3_600.0
+"""How long the offers of an agent with an unsuitable Python are declined."""
 LOST_CALL_TIMER = "begun/"
 """Prefix of the timer and request that check if a call started before its worker exited; the task id follows."""
 UNREACHABLE_TIMER = "unreachable/"
@@ -74,51 +75,59 @@ UNREACHABLE_RECHECK_S = 120.0
 """Calls wait for an unreachable agent for `Status.patience_ms`, and again this long while its loss is in doubt. The
 master itself never ends the tasks of a dead host."""
 TICK = "tick"
+"""The name of the scheduler's periodic timer."""
 TERMINATED = "the call was terminated"
 _QUESTIONS = msgspec.msgpack.Decoder(Question)
 _REPLIES = msgspec.msgpack.Decoder(Reply)
 
 
 class Submitted(NamedTuple):
-    """Posted: run this call."""
+    """An event posted to the scheduler of calls: the program has submitted this call."""
 
     number: int
     content: CallContent
 
 
 class Deferred(NamedTuple):
-    """Posted: this call waits for futures. `Submitted`, `InputFailed` or `Cancelled` will follow."""
+    """An event posted to the scheduler of calls: this call waits for the futures among its arguments. `Submitted`,
+    `InputFailed` or `Cancelled` will follow.
+    """
 
     number: int
 
 
 class InputFailed(NamedTuple):
-    """Posted: fail this deferred call. Doing that here keeps a long chain of failures from recursing."""
+    """An event posted to the scheduler of calls: a future among this deferred call's arguments has failed. Failing the
+    call in the scheduler keeps a long chain of failures from recursing.
+    """
 
     number: int
     error: BaseException
 
 
 class Cancelled(NamedTuple):
-    """Posted: this call's future is done; drop the call if it is still queued."""
+    """An event posted to the scheduler of calls: this call's future is done, so drop the call if it is still queued."""
 
     number: int
 
 
 class Terminate(NamedTuple):
-    """Posted: end this call, with SIGKILL `grace_s` after SIGTERM, and never start it again."""
+    """An event posted to the scheduler of calls: end this call, with SIGKILL `grace_s` after SIGTERM, and never start
+    it again.
+    """
 
     number: int
     grace_s: float
 
 
 class Broken(NamedTuple):
-    """Posted: stop at once, which ends all workers."""
+    """An event posted to the scheduler of calls: the executor is broken, so stop at once, which ends all workers."""
 
 
 class Closing(NamedTuple):
-    """Posted: no more calls follow; stop when all are done. `drop` discards queued calls. `grace_s` terminates running
-    calls, with SIGKILL after that time."""
+    """An event posted to the scheduler of calls: no more calls follow, so stop when all are done. `drop` discards
+    queued calls. `grace_s` terminates running calls, with SIGKILL after that time.
+    """
 
     drop: bool
     grace_s: float | None = None
@@ -133,8 +142,10 @@ class _LostCall(NamedTuple):
 
 
 class CallableFramework(BuiltInFramework):
-    """Schedules calls on workers. `share` is the resources of one call; `worker` is the template for executors.
-    Without a `dialer` for the lane, every call is a task. For the `borrower`, see state.py."""
+    """The framework that schedules a `ClusterExecutor`'s calls on worker processes. `share` is the resources of one
+    call; `worker` is the template for executors. Without a `dialer` for the lane, every call is a task. For the
+    `borrower`, see state.py.
+    """
 
     failover_timeout_s = FAILOVER_TIMEOUT_S
     is_attended = True
@@ -427,14 +438,17 @@ class CallableFramework(BuiltInFramework):
         self._advance()
 
     def _rank(self, offer: Offer) -> tuple[int, bool]:
-        """The next call's data first, and then existing workers: a new one must import, and run the initializer."""
+        """Rank an offer: hosts with the next call's data first, and then hosts with workers, since a new worker must
+        import and run the initializer.
+        """
         call = next(iter(self.waiting.values()), None)
         near_bytes = 0 if call is None else self.values.bytes_on(offer.agent_id, call)
         return -near_bytes, not self.workers.any_on(offer.agent_id)
 
     def _fill(self, offer: Offer, others: Collection[AgentId]) -> list[Task]:
-        """As many waiting calls as fit: in free slots of the agent's workers first, then in new workers. The offers of
-        `others` are filled next."""
+        """Launch as many waiting calls as fit the offer: in free slots of the agent's workers first, then in new
+        workers. The offers of `others` are filled next.
+        """
         tasks: list[Task] = []
         free = offer.resources
         free_bytes = MAX_TASKS_BYTES

@@ -80,8 +80,10 @@ def result_file(address: LaneAddress, name: str, flags: int) -> Iterator[int]:
 
 
 class LocalChannel:
-    """The `Borrower` of a real submitter. `settle` completes a call. `post` reaches the scheduler, at most once for
-    each loan, and must not fail: the lane task would stay lent."""
+    """A fast path that sends calls over a Unix socket straight to a worker's process on this host; it implements
+    `Borrower`. `settle` completes a call. `post` reaches the scheduler, at most once for each loan, and must not fail:
+    the lane task would stay lent.
+    """
 
     def __init__(self, post: Callable[[Returned], None], settle: Callable[[int, Sequence[bytes], str], None]) -> None:
         self.calls = 0
@@ -218,8 +220,11 @@ class LocalChannel:
 TERMINATION_GRACE_S = 5.0
 """From SIGTERM to SIGKILL for calls that the submitter ends."""
 MAX_GRACE_S = 3_600
+"""The longest grace period that `CallFuture.terminate` accepts."""
 OPENED_APART_BYTES = 1 << 20
-"""Larger results are unpickled in a separate thread, so that the scheduler keeps responding to its master."""
+"""The size above which a result is unpickled in a separate thread, so that the scheduler keeps responding to its
+master.
+"""
 MAX_MAPPED_RESULTS = 16
 """Limit on result files of this host that are unpickled at the same time. Further ones are read through the agent."""
 
@@ -233,7 +238,7 @@ R = TypeVar("R")
 
 
 class CallFuture(Future[R]):
-    """The future of a call."""
+    """The future of a call that was submitted to a `ClusterExecutor`."""
 
     task_id: str = ""
     """Its latest task; empty until the call is assigned to a worker."""
@@ -376,7 +381,9 @@ class _Inputs:
 
 
 class Calls:
-    """The unfinished calls and their scheduler thread, which calls `run(framework)` until the framework ends."""
+    """The table of an executor's unfinished calls and their futures, with the scheduler's thread, which calls
+    `run(framework)` until the framework ends.
+    """
 
     def __init__(self, max_pending: int, log: Log) -> None:
         self._log = log
@@ -532,7 +539,7 @@ class Calls:
         return True
 
     def unclaim(self, number: int, cancel: bool) -> None:
-        """See `Submitter` in state.py."""
+        """Mark a call that has not started as waiting again; see `Submitter` in state.py."""
         with self._lock:
             future = self._futures.get(number)
         if future is not None:
@@ -569,12 +576,12 @@ class Calls:
             thread.start()
 
     def settle_with(self, number: int, value: object, error: BaseException | None) -> None:
-        """See `Submitter` in state.py."""
+        """Complete a call with a value or an error that needs no unpickling; see `Submitter` in state.py."""
         if future := self._running(number):
             self._complete(future, value, error)
 
     def settle_from_file(self, number: int, address: LaneAddress, note: FileNote) -> bool:
-        """See `Submitter` in state.py."""
+        """Complete a call with a worker's result file on this host; see `Submitter` in state.py."""
         content = _mapped(address, note) if len(self._opening) < MAX_MAPPED_RESULTS else None
         if content is not None:
             self.settle(number, (content,), "")

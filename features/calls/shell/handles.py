@@ -1,4 +1,4 @@
-"""What calls do for objects that use the cluster from inside them, such as references to actors."""
+"""Support for objects that use the cluster from inside a call, such as references to actors."""
 
 from __future__ import annotations
 
@@ -6,8 +6,12 @@ from concurrent.futures import Future
 
 
 class ClusterHandle:
-    """A call whose pickle holds one of these runs in a worker with the job's credential."""
+    """The base class of objects that use the cluster from inside a call. A call whose pickle holds such an object runs
+    in a worker with the job's credential.
+    """
 
 
 UNFINISHED: set[Future[None]] = set()
-"""What handles have begun in this process. A call's result waits for it, because the process may end after the call."""
+"""The operations that handles have begun in this process and not finished. A call's result waits for them, because the
+process may end after the call.
+"""

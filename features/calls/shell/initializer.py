@@ -19,7 +19,9 @@ from mesos_actor.features.calls.values import Manifest, Part
 
 
 class Initialized:
-    """The state of a process that has run the pickled call of `manifest`, whose parts `read` returns."""
+    """The state of a worker's process after its initializer has run. The initializer is the pickled call of `manifest`,
+    whose parts `read` returns.
+    """
 
     def __init__(self, manifest: Manifest, read: Callable[[Part], memoryview]) -> None:
         self._globals: dict[str, Any] = {}

@@ -21,11 +21,13 @@ from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import InvalidInput
 
 MAX_INLINE_BYTES = 4 << 10
-"""An encoding up to this size goes home with its handle, which saves a file."""
+"""The largest encoded value that is sent to the program with its handle, which saves a file."""
 MAX_ALL_INLINE_BYTES = 256 << 10
-"""Of all items of one generator."""
+"""Limit on the total size of one generator's items that are sent to the program with their handles."""
 MEASURE_EVERY_BYTES = 8 << 20
-"""How much is written between two looks at the home's limit. Each look visits all parts on the host."""
+"""How much is written between two checks of the home directory's size limit. Each check visits all parts on
+the host.
+"""
 
 
 @cache

@@ -39,27 +39,30 @@ from mesos_actor.features.calls.values import (
 from mesos_actor.protocol.ids import AgentId
 
 LOOK_AHEAD = 16
-"""So many waiting calls are compared for an offered host. The first of them is passed over at most as often."""
+"""The most waiting calls that are compared for an offered host. The first of them is passed over at most as often."""
 MAX_LINEAGE_CALLS = 100
+"""Limit on the length of one chain of calls that is remembered for computing a lost value again."""
 MAX_LINEAGE_BYTES = 1 << 30
-"""Limits on one chain of calls that is kept for computing a value again, and on the arguments of those calls."""
+"""Limit on the arguments of one chain of calls that is remembered for computing a lost value again."""
 MAX_COPIED_PARTS = 1_000
-"""Of one copy from a leaving worker."""
+"""The most parts that one call copies from a leaving worker."""
 MAX_RELEASED_PARTS = 1_000
-"""Of one message to a holder."""
+"""The most parts that one message tells a holder to delete."""
 COPY_AGAIN_S = 30.0
 """After this time, a copy that has failed or has found no host is planned anew."""
 SILENT_TICKS = 30
-"""A holder asks every two seconds which parts to keep. After 15 s without that, nothing relies on the holder."""
+"""The ticks (15 s) without a poll after which nothing relies on a holder. A holder asks every two seconds which parts
+to keep.
+"""
 LOST_TICKS = 600
-"""After five minutes, its parts are lost."""
+"""The ticks (five minutes) without a poll after which a holder's parts count as lost."""
 
 LOST = "an argument that `keep` had left on the cluster is lost with its worker"
 FOREIGN = "an argument is a handle of another executor's `keep`; such a handle works only with its own executor"
 
 
 class Dropped(NamedTuple):
-    """Posted: the program has dropped the last handle of some parts."""
+    """An event posted to the scheduler of calls: the program has dropped the last handle of some kept parts."""
 
 
 class _Lineage(msgspec.Struct, eq=False):
@@ -82,7 +85,7 @@ class _KeptBlock(Block, eq=False):
 
 
 class Scheduler(Protocol):
-    """The owner of the calls; see `CallableFramework`."""
+    """The interface of the scheduler of calls that `KeptValues` uses; `CallableFramework` implements it."""
 
     waiting: OrderedDict[int, Call]
     launched: dict[str, Call]
@@ -94,7 +97,9 @@ class Scheduler(Protocol):
 
 
 class KeptValues:
-    """The kept values of one executor."""
+    """The table of the values that one executor's `keep` has left on workers: their holders, and the lineage for
+    computing them again.
+    """
 
     def __init__(self, framework: BuiltInFramework, scheduler: Scheduler) -> None:
         self.blocked: dict[int, Call] = {}

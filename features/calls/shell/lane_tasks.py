@@ -33,6 +33,7 @@ RELEASE_TICKS = 6
 POLL_TICKS = 4
 """A lane task with calls and no news is polled after half this time, and then at this interval."""
 READ_TICKS = round(PATIENCE_S / TICK_S)
+"""The time after which an unanswered read of an ended lane task's journal is repeated."""
 MAX_JOURNAL_BYTES = 16 << 20
 """A lane task takes no calls once its journal is this long."""
 MAX_FAILED_LANE_TASKS = 3
@@ -44,7 +45,7 @@ _STOPPED = (TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED)
 
 
 class Scheduler(Protocol):
-    """The owner of the calls; see `CallableFramework`."""
+    """The interface of the scheduler of calls that `LaneTasks` uses; `CallableFramework` implements it."""
 
     waiting: OrderedDict[int, Call]
     submitter: Submitter
@@ -57,7 +58,9 @@ class Scheduler(Protocol):
 
 
 class LaneTask(Sender[Call]):
-    """A lane task on `worker`, for calls that need the modules of `content`."""
+    """The scheduler's record of a lane task: a task that holds one slot of `worker` for many calls, which need the
+    modules of `content`.
+    """
 
     def __init__(self, task_id: str, worker: Worker, content: CallContent) -> None:
         super().__init__(task_id)
@@ -75,7 +78,9 @@ class LaneTask(Sender[Call]):
 
 
 class LaneTasks:
-    """The lane tasks of `framework`, which launches their tasks and forwards its callbacks here."""
+    """The part of a scheduler that distributes calls among lane tasks, each of which runs many calls. `framework`
+    launches the tasks and forwards its callbacks here.
+    """
 
     def __init__(
         self, framework: BuiltInFramework, scheduler: Scheduler, links: Links, borrower: Borrower | None

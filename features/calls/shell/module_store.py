@@ -20,11 +20,13 @@ from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.runtime.connection import Connection
 
 RENEW_S = 600.0
-"""The masters keep a workdir that no job names for half an hour after it was last sent. So a program that still needs
-its modules sends them again after this time, which costs one question."""
+"""The time after which a program that still needs its modules sends them again, which costs one query. The masters keep
+a workdir that no job names for half an hour after it was last sent.
+"""
 MAX_ATTEMPTS = 10
 """Calls fail after so many attempts in a row to send their modules while a master leads."""
 RETRY_S = 1.0
+"""The pause after a failed attempt to send the program's modules."""
 
 
 class _Archive(NamedTuple):
@@ -46,7 +48,9 @@ def store_modules(cluster: Connection, role: str, archive: bytes) -> str:
 
 
 class ModulesSent(NamedTuple):
-    """Posted: the attempt to store the archive `name` has ended with a `workdir`, or with an `error`."""
+    """An event posted to the scheduler of calls: the upload of the module archive `name` has ended with a `workdir`, or
+    with an `error`.
+    """
 
     name: str
     workdir: str = ""
@@ -75,7 +79,7 @@ def send_in_thread(cluster: Connection, framework: Framework, name: str, archive
 
 
 class StoredModules:
-    """Which archives the masters have, for the scheduler of calls. Pure: `send` starts a sending."""
+    """The scheduler's record of the module archives that the masters have. Pure: `send` starts an upload."""
 
     def __init__(self, send: Callable[[str, bytes], None]) -> None:
         self._send = send

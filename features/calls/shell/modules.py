@@ -23,7 +23,7 @@ MAX_MODULES_BYTES = 16 << 20
 MAX_LOOKED_AT = 200
 """Maximum source files scanned for imports. For larger programs, the modules already imported are sent."""
 OURS = "mesos_actor"
-"""The workers have this package."""
+"""The name of our own package, which is never sent, because the workers have it."""
 _INSTALLED = ("site-packages", "dist-packages")
 _STANDARD = f"{Path(os.__file__).parent}{os.sep}"
 MAX_DATA_BYTES = 4 << 20
@@ -33,7 +33,9 @@ MAX_UNUSED_BYTES = 1 << 20
 _FIRST_READ: dict[Path, tuple[object, bytes]] = {}
 """Each file that was sent, with its module's spec, which `importlib.reload` replaces. Shared by all executors."""
 _PARSING = threading.Lock()
-"""Python 3.11 may raise SystemError when two threads are in `ast.parse` (CPython's gh-106905)."""
+"""The lock around parsing. Python 3.11 may raise SystemError when two threads are in `ast.parse` (CPython's
+gh-106905).
+"""
 
 
 class OwnModules:

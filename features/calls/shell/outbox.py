@@ -1,4 +1,6 @@
-"""Holds a process's large values (values.py) once, and answers the workers that ask for them."""
+"""A process's deduplicated store of the large values (values.py) that it sends, and its answers to the workers that
+fetch them.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +32,11 @@ from mesos_actor.features.calls.values import (
 from mesos_actor.protocol.flow import PIECE_BYTES
 
 SAMPLES = 64
+"""About how many bytes of a buffer are sampled to find a block that may be equal."""
 COMPARED_BYTES = 64 << 10
+"""The size of the slices in which two buffers are compared."""
 MAX_SNAPSHOT_FILES = 64
-"""Each takes a descriptor. Further snapshots are in memory."""
+"""The most snapshots that are kept in files, each of which takes a descriptor. Further snapshots are in memory."""
 KEYED_BYTES = 16 << 20
 """From this size on, a part's name is keyed, and so differs between programs. Loading the cipher then pays."""
 _KEY = os.urandom(16)
@@ -54,7 +58,9 @@ def unfinished_name(part: Part) -> str:
 
 
 class BlockTable:
-    """The `Outbox` of values.py. It keeps no block alive. Thread-safe."""
+    """A table of the parts of large values that this process can send; it implements `Outbox` of values.py. It keeps no
+    block alive. Thread-safe.
+    """
 
     def __init__(self) -> None:
         self._by_digest: WeakValueDictionary[bytes, Block] = WeakValueDictionary()
@@ -202,4 +208,6 @@ def _link_snapshot(snapshot: int, directory: int, name: str) -> bool:
 
 
 OUTBOX = BlockTable()
-"""Shared by all executors and clusters of this process, so that a handle works with each of them."""
+"""The table of large values that all executors and clusters of this process share, so that a handle works with each of
+them.
+"""

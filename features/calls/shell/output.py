@@ -1,4 +1,6 @@
-"""What calls and actors print goes to their worker's sandbox, where `mesos-actor logs` reads it."""
+"""Forwards what calls and actors print to the user's program. The output stays in their worker's sandbox too, where
+`mesos-actor logs` reads it.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,9 @@ from pathlib import Path
 MAX_READ_BYTES = 64 << 10
 """Limit on what is forwarded of one stream at a time."""
 NO_CWD = "actors run in a sandbox on hosts that cannot enter your directory"
-"""Begins the line that each such worker writes to its stderr."""
+"""The start of the line that a worker of actors writes to its stderr if it cannot enter the program's working
+directory.
+"""
 
 
 class OutputTail:
@@ -49,7 +53,7 @@ def show(origin: str, stdout: bytes, stderr: bytes) -> None:
 
 
 class ActorOutput:
-    """Shows output, and of the workers' NO_CWD lines only the first."""
+    """A printer of actors' output in the user's program. Of the workers' NO_CWD lines, it shows only the first."""
 
     def __init__(self) -> None:
         self._has_told = False

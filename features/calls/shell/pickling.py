@@ -44,7 +44,9 @@ MAX_OBJECTS = 200
 """Limit on the objects that a snapshot examines. A function that refers to more is pickled for every call."""
 _ABSENT = object()
 _UNREADABLE = (ValueError, NameError, RuntimeError)
-"""Raised by an empty cell, a deferred annotation with an undefined name, and a change by another thread."""
+"""The errors that mean that a function's state cannot be read. Raised by an empty cell, a deferred annotation with an
+undefined name, and a change by another thread.
+"""
 _ATTRIBUTES = attrgetter(
     *("__code__", "__name__", "__qualname__", "__module__", "__doc__"),
     *("__defaults__", "__kwdefaults__", "__annotations__", "__dict__"),
@@ -52,7 +54,8 @@ _ATTRIBUTES = attrgetter(
 
 
 class Snapshot:
-    """Records the content of every mutable place that cloudpickle reads for `function`.
+    """A record of every mutable place that cloudpickle reads for `function`, which shows whether a cached pickle of the
+    function is still valid.
 
     Covers functions, partials, scalars, built-in containers, and objects that are pickled by name. With any other
     object, such as an instance or a class of the script, the snapshot is not `complete`.
@@ -166,7 +169,9 @@ class _Cached(NamedTuple):
 
 
 class FunctionCache:
-    """Pickles the calls of `submit`. Each call gets the function's state at that moment. Thread-safe."""
+    """A pickler for the calls of `submit`, with a cache of the pickles of unchanged functions. Each call gets the
+    function's state at that moment. Thread-safe.
+    """
 
     def __init__(self) -> None:
         self._modules = OwnModules()
@@ -303,7 +308,7 @@ def _is_script(namespace: dict[str, Any]) -> bool:
 
 
 class _NotInline(Exception):
-    """Stops the pickling of a call that turns out to be large."""
+    """The exception that stops the pickling of a call that turns out to be large."""
 
 
 class _Pieces(io.RawIOBase):

@@ -1,4 +1,4 @@
-"""Keeps a power cut from spoiling environments.
+"""Keeps a power cut from corrupting cached Python environments.
 
 uv syncs nothing. After a cut, its newest files may have their names and no contents, and Python imports an empty module
 without complaint. So a build counts only once it is on disk, and a cut during a build costs the cache of uv.

@@ -50,7 +50,7 @@ _LOCAL_CALLS = msgspec.msgpack.Decoder(tuple[int, bytes, bytes])
 
 
 class Setup(msgspec.Struct, frozen=True):
-    """The first message of the worker."""
+    """The first message from a worker to a new process for calls, which configures that process."""
 
     sandbox: str
     slot: int

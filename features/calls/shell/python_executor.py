@@ -1,4 +1,6 @@
-"""An author's executor travels like a worker of calls: with the same modules, environment and pickler."""
+"""`PythonExecutor`: sends a user's own `Executor` class to the hosts, with the same modules, environment and pickler as
+calls.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +28,11 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.runtime.connection import Connection
 
 WORKER_MODULE = "mesos_actor.executor_worker"
+"""The module that an agent runs for a `PythonExecutor`."""
 DEFAULT_RESOURCES = Resources.of(mem=64)
+"""The resources that a `PythonExecutor` holds by default, beside those of its tasks."""
 LEADER_TIMEOUT_S = 30.0
+"""How long the upload of the program's modules waits for a leader."""
 
 
 class PythonExecutor(ExecutorClass):

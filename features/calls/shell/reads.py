@@ -37,7 +37,9 @@ class _Read(msgspec.Struct, eq=False):
 
 
 class CallReads:
-    """Reads result files for `framework`. `on_file` and `on_timer` may also be called for unrelated events."""
+    """The part of the scheduler `framework` that downloads large results of calls from the workers' sandboxes.
+    `on_file` and `on_timer` may also be called for unrelated events.
+    """
 
     def __init__(self, framework: BuiltInFramework) -> None:
         self._framework = framework
@@ -71,7 +73,7 @@ class CallReads:
         self._framework.set_timer(READ + task_id, read.download.wait_s(now_s))
 
     def on_file(self, file: FileData) -> None:
-        """Handle a piece."""
+        """Handle a piece of a result file."""
         read = self.files.get(file.operation_id.rpartition("/")[0])
         if read is None:
             return

@@ -23,20 +23,25 @@ from mesos_actor.features.calls.shell.wire import FAILURE, FILE, SCALARS, VALUE,
 MAX_TEXT_CHARS = 100_000
 """Maximum length of an exception's message and of its traceback."""
 BUFFER = b"B"
+"""The byte that ends each large buffer after a result's pickle. No pickle ends with this byte."""
 SIZE_BYTES = 8
-"""A result's largest buffers follow its pickle, each ending with its size and BUFFER. No pickle ends with that byte."""
+"""The width of the size field with which a buffer or a padding ends, before its BUFFER or PADDING byte."""
 PADDING = b"P"
+"""The byte that ends the padding which aligns the next buffer of a result."""
 ALIGNMENT_BYTES = 64
-"""A padding ends likewise, and aligns the next buffer. The submitter maps such a buffer instead of copying it."""
+"""The alignment of a result's padded buffers. The submitter maps such a buffer instead of copying it."""
 
 
 class WorkerLost(BrokenProcessPool):
-    """The process of the call ended before the call did, or the cluster refused the call: its effects are unknown.
-    Other calls and later ones are not affected."""
+    """The error of a call whose process ended before the call did, or that the cluster refused: its effects are
+    unknown. Other calls and later ones are not affected.
+    """
 
 
 class InitializerFailed(Exception):
-    """Tells the submitter to break its executor. Users never see it, so it cannot break an outer executor too."""
+    """The error that reports a failed initializer to the submitter, which then breaks its executor. Users never see it,
+    so it cannot break an outer executor too.
+    """
 
 
 class RemoteTraceback(Exception):
@@ -51,7 +56,7 @@ class RemoteTraceback(Exception):
 
 
 class ResultTooLong(ValueError):
-    """The result is too large to send to the submitter."""
+    """The error for a call's result that is too large to send to the submitter."""
 
 
 class RemoteError(Exception):
@@ -62,7 +67,8 @@ class RemoteError(Exception):
 
 
 class ResultWriter(io.RawIOBase):
-    """Holds a result in memory while it is short, then in the file `path`, whose directory exists.
+    """A buffer for a call's encoded result: in memory while it is short, then in the file `path`, whose directory
+    exists.
 
     `write` raises ResultTooLong if the result exceeds the size limit.
     """
@@ -219,7 +225,7 @@ def _rebuilt(kind: type[BaseException], args: tuple[Any, ...], state: dict[str, 
 
 
 def _pickled(value: Any, pickler: type[cloudpickle.Pickler]) -> bytes:
-    """Empty when it cannot be pickled."""
+    """Return the pickle of `value`; empty if it cannot be pickled."""
     buffer = io.BytesIO()
     try:
         pickler(buffer, protocol=5).dump(value)

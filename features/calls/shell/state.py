@@ -41,7 +41,9 @@ class Call(msgspec.Struct, eq=False):
 
 
 class Worker(msgspec.Struct, eq=False):
-    """An executor process. `info` is the same for all its tasks, as the master demands."""
+    """The scheduler's record of a worker: an executor process that runs calls. `info` is the same for all its tasks, as
+    the master demands.
+    """
 
     agent_id: AgentId
     info: ExecutorInfo
@@ -64,7 +66,7 @@ class Worker(msgspec.Struct, eq=False):
     is_gone: bool = False
 
     def can_serve_parts(self, patience_ticks: int) -> bool:
-        """Whether it lives, and has been heard within this time."""
+        """Whether the worker lives, and has sent something within this time."""
         return not self.is_gone and self.silent_ticks < patience_ticks
 
 
@@ -146,15 +148,18 @@ UNREAD = b"U"
 
 
 class Returned(NamedTuple):
-    """Posted: the borrower has given the lane task back. Its `call`, if any, is not settled yet, and has the `result`
-    UNREAD, ENDED or a FILE."""
+    """An event posted to the scheduler of calls: the borrower has given the lent lane task back. Its `call`, if any, is
+    not settled yet, and has the `result` UNREAD, ENDED or a FILE.
+    """
 
     call: Call | None = None
     result: bytes = b""
 
 
 class Borrower(Protocol):
-    """Runs calls on at most one lane task at a time."""
+    """The interface of a submitter that borrows one lane task on its own host, and sends calls there without the
+    scheduler.
+    """
 
     calls: int
     """How many calls it has sent so far."""

@@ -35,9 +35,11 @@ MEASURE_AGAIN_S = 30.0
 
 
 class HostStore:
-    """The `Store` of inbox.py. It touches no file before its first use, and falls back to `sandbox` if the user has no
-    private cache. `link` becomes a symbolic link to the held parts, for the worker's other processes. `cache`
-    replaces the user's cache, so that a call's process uses the same directory as its worker."""
+    """The file store for the parts of large values on a worker's host; it implements `Store` of inbox.py. It touches no
+    file before its first use, and falls back to `sandbox` if the user has no private cache. `link` becomes a symbolic
+    link to the held parts, for the worker's other processes. `cache` replaces the user's cache, so that a call's
+    process uses the same directory as its worker.
+    """
 
     def __init__(self, sandbox: Path, link: Path | None = None, cache: Path | None = None) -> None:
         self._cache = cache
@@ -224,7 +226,7 @@ def _used_bytes(top: Path, without: Path) -> int:
 
 
 class MemoryStore:
-    """The `Store` of a worker without a host of its own: in the simulator, or in its program's process."""
+    """An in-memory `Store` of large values, for a worker in the simulator or in its program's process."""
 
     def __init__(self) -> None:
         self.contents: dict[Part, bytearray] = {}

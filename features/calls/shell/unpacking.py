@@ -1,4 +1,4 @@
-"""A worker of calls or of actors unpacks its program's own modules; see module_store.py."""
+"""Unpacks the archive of a program's own modules in a worker of calls or of actors; see module_store.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Makes a value of its parts (values.py), in a worker. Buffers are mapped copy-on-write, so they are not copied."""
+"""Rebuilds a large value from its parts (values.py), in a worker. Buffers are mapped copy-on-write, so they are not
+copied.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +21,9 @@ import msgspec
 from mesos_actor.features.calls.values import Manifest, Part
 
 HUGE_BYTES = 4 << 20
-"""From this size on, `allocate` pays."""
+"""The size from which a copy uses the huge pages of `allocate`."""
 SPARED_BYTES = 8 << 30
-"""Mapped values leave so much of a disk free, and at least a tenth."""
+"""The disk space that mapped values leave free. They also leave at least a tenth of the disk."""
 _UNPICKLE: ContextVar[Callable[[Manifest], Any]] = ContextVar("unpickle")
 _INPUTS: ContextVar[Sequence[Any]] = ContextVar("inputs")
 

@@ -15,14 +15,19 @@ from mesos_actor.protocol.resources.bundle import Resources
 WAITS = "waits"
 """Name of the timer and of the query to the master."""
 POOLS = "pools"
+"""The name of the timer and of the query that ask whether the cluster has pools."""
 POOLS_LOOK_S = 1.0
+"""The delay before the leader is first asked whether the cluster has pools."""
 BACKLOG = "backlog"
+"""The name of the timer that fires when calls have queued for BACKLOG_S."""
 BACKLOG_S = 15.0
 """Calls that queue behind running ones for this long ask for more capacity. A short burst must not preempt anything."""
 ANY_NUMBER = 1_000_000
+"""The count in a demand that stands for any number of calls."""
 MAX_ASKED_CONSTRAINTS = 25
-"""A query has space for only so many."""
+"""The most constraints that a query to the leader has space for."""
 FIRST_LOOK_S = 4.0
+"""How long calls wait before the first check for the reason."""
 NEXT_LOOK_S = 30.0
 """Interval between checks after the first. The reason is reported again only if it changes."""
 

@@ -9,6 +9,7 @@ import msgspec
 from mesos_actor.features.calls.values import INLINE_BYTES, MAX_VALUE_BYTES, Holder, Keeping, Manifest
 
 HEADER_BYTES = 4
+"""The width of the length prefix of a message on a lane task's stream socket."""
 
 
 def framed(message: bytes) -> bytes:
@@ -33,22 +34,27 @@ def _read_exactly(descriptor: int, size_bytes: int) -> bytes:
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes})
 """The types whose values refer to no other object, and so are pickled by shorter ways."""
 VALUE = b"V"
+"""First byte of a result: a pickled return value follows."""
 FAILURE = b"E"
+"""First byte of a result: a `Failure` follows."""
 FILE = b"F"
+"""First byte of a result: a `FileNote` follows, which says where the large result is."""
 WRONG_PYTHON = b"P"
+"""First byte of a result: the worker's Python is unsuitable, and a text that names both versions follows."""
 ENDED = b"X"
-"""First byte of a result: a pickled value, a `Failure`, a `FileNote`, a text that names both Python versions, or a
-marker that the process exited during the call."""
+"""First byte of a result that says that the process exited during the call."""
 KEPT = b"K"
+"""First byte of a result: a `Kept` follows."""
 UNFETCHED = b"M"
-"""First byte of a result: a `Kept`; an `Unfetched`, after which the call has not begun."""
+"""First byte of a result: an `Unfetched` follows, and the call has not begun."""
 FORGET = b"D"
 """First byte of a message to a worker: remove the result file of the task named by the rest."""
 PARTS = b"A"
 """First byte of a worker's `Question` about large values, and of the `Answer`."""
 ADDRESS = b"L"
+"""First byte of a message with a worker's `LaneAddress`, and of the request for it."""
 RELAYED = b"R"
-"""First byte of a message in either direction: a `LaneAddress` or the request for it; a frame of the lane."""
+"""First byte of a message, in either direction, that carries a frame of the lane through the master."""
 RETIRE = b"Q"
 """The message that makes an idle worker exit."""
 PRINTED = b"O"
@@ -62,6 +68,7 @@ BEGUN = "begun"
 """The file in a worker's sandbox that names, in a line for each slot, the call that began last. The last line is
 the boot id of the host."""
 BEGUN_LINE_BYTES = 64
+"""The length of one slot's line in the BEGUN file."""
 RESULTS = "results"
 """Directory of large results and of the lane tasks' journals and sockets in the sandbox."""
 SCRIPT_MARK = "__mesos_actor_script__"
@@ -114,7 +121,9 @@ class LaneAddress(msgspec.Struct, frozen=True):
 
 
 class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The data of a call's task."""
+    """The data of the task that runs a call: the pickled function and arguments, and what the worker must fetch or
+    keep.
+    """
 
     pickled: bytes = b""
     manifest: Manifest | None = None
@@ -132,7 +141,7 @@ class CallData(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class KeptValue(msgspec.Struct, frozen=True, array_like=True):
-    """One value that a worker keeps."""
+    """The description of one result of `keep` that stays on a worker."""
 
     manifest: Manifest
     needs_credential: bool = False

@@ -72,7 +72,8 @@ _REQUESTS = msgspec.msgpack.Decoder(Request)
 
 
 class LaneTaskRunner:
-    """The `Runner` of a lane task (lane.py). Raises OSError if the file `journal` cannot be created.
+    """The worker's handle on the process that runs a lane task's calls; it implements `Runner` of lane.py. Raises
+    OSError if the file `journal` cannot be created.
 
     The process gets `descriptors`: a channel for batches, on which it sends a byte whenever it is idle; a pipe from
     which it takes one permit for each call of a batch but the first; and the journal. Either the process or `revoke`
@@ -150,8 +151,9 @@ class LaneTaskRunner:
 
 
 class LaneServer:
-    """Listens on `host` for the client of `settings`, and for the workers that read kept parts from `inbox`.
-    `address` says where, or why listening failed."""
+    """A worker's server on `host` for direct connections: from the client of `settings`, and from the workers that read
+    kept parts from `inbox`. `address` says where, or why listening failed.
+    """
 
     def __init__(self, sandbox: Path, host: str, settings: WorkerSettings, inbox: Inbox) -> None:
         self._inbox = inbox
@@ -223,21 +225,27 @@ class LaneServer:
 
 
 TELL_RUNNING_AFTER_S = 0.5
-"""Shorter calls skip the RUNNING update, which saves persisting, forwarding and acknowledging it."""
+"""How long a call runs before it is reported as RUNNING. Shorter calls skip the RUNNING update, which saves persisting,
+forwarding and acknowledging it.
+"""
 MAX_MESSAGE_CHARS = 500
+"""Limit on the message in a call's status update."""
 KILL = "kill/"
 """Prefix of the timer that kills a call after its grace period; the task id follows."""
 TERMINATE = "terminate/"
 """Prefix of the timer that sends SIGTERM to a lane task's process; the task id follows."""
 MIN_TIMER_S = 0.001
+"""The shortest delay of the inbox's timer."""
 FETCH = "fetch/"
-"""The timer of the inbox."""
+"""The name of the timer that advances the inbox's fetches."""
 OUTPUT = "output/"
+"""The name of the timer with which a busy worker checks whether a call has printed."""
 OUTPUT_S = 0.25
-"""The timer, and its interval, with which a busy worker looks whether a call has printed."""
+"""The interval at which a busy worker checks whether a call has printed."""
 SILENCE = "silence/"
+"""The name of the timer with which a worker frees the resources of an absent client's lane tasks."""
 SILENCE_S = 10.0
-"""The timer, and its interval, with which a worker frees the resources of an absent client's lane tasks."""
+"""The interval at which a worker checks whether the client of its lane tasks is absent."""
 DRAIN_S = 0.25
 """How long the running call of a killed lane task may go on before SIGTERM, so that short calls are not lost."""
 NOT_BEGUN = "the call was ended before it began"
@@ -246,7 +254,9 @@ MAX_FALSE_STARTS = 3
 
 
 class CallOutcome(NamedTuple):
-    """Posted by a slot when a call ends. `result` is forwarded; `line` describes an exception or a missing result."""
+    """An event that a worker's slot posts when a call ends. `result` is forwarded; `line` describes an exception or a
+    missing result.
+    """
 
     task_id: TaskId
     result: bytes
@@ -255,7 +265,7 @@ class CallOutcome(NamedTuple):
 
 
 class LaneTaskReady(NamedTuple):
-    """Posted when a lane task's process waits for its first batch."""
+    """An event posted to a worker when a lane task's process waits for its first batch."""
 
     task_id: TaskId
 
@@ -380,7 +390,9 @@ Start = Callable[[Path, int, WorkerSettings, Path | None], CallProcess]
 
 
 class CallableExecutor(Executor):
-    """Works in `sandbox`, the directory where its agent has started it."""
+    """The executor in a worker process, which runs pickled calls in its slots. It works in `sandbox`, the directory
+    where its agent has started it.
+    """
 
     slow_callback_s = 5.0
     """One callback may delete a GiB of large values, or measure the home. The user could not act on a warning."""

@@ -1,4 +1,4 @@
-"""The scheduler's workers and the lane's links to them. Pure.
+"""The scheduler's table of the workers that run calls, and its direct links to them. Pure.
 
 `Workers` finds free slots and retires idle workers. `Links` learns their addresses, detects silence, and chooses the
 route of each frame.
@@ -36,7 +36,7 @@ MAX_LINKS = 256
 
 
 class Dialer(Protocol):
-    """The client's sockets; see `LaneDialer` in transport/lane.py."""
+    """The interface to the client's sockets to workers; see `LaneDialer` in transport/lane.py."""
 
     def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None]) -> str: ...
     def send(self, name: str, frame: bytes) -> None: ...
@@ -44,7 +44,7 @@ class Dialer(Protocol):
 
 
 class Received(NamedTuple):
-    """Posted: a frame has arrived over the link to `worker`."""
+    """An event posted to the scheduler of calls: a frame has arrived over the direct link to `worker`."""
 
     worker: Worker
     frame: bytes
@@ -57,7 +57,9 @@ class _Link(msgspec.Struct, eq=False):
 
 
 class Links:
-    """The links of `framework`. Without a `dialer` there are none. `tell` shows a line to the user."""
+    """The direct connections from the scheduler `framework` to its workers. Without a `dialer` there are none. `tell`
+    shows a line to the user.
+    """
 
     def __init__(self, framework: Framework, dialer: Dialer | None, tell: Callable[[str], None]) -> None:
         self._framework = framework
@@ -148,13 +150,15 @@ NEEDED_TICKS = 10
 MAX_RETIRE_REQUESTS = 10
 """A worker is forgotten after this many requests to exit. It then ends with the framework."""
 COPY_SHARE = Resources.of(mem=1)
-"""A copy of kept values starts no process, and so does not wait for a cpu."""
+"""The resources of a task that copies kept values. It starts no process, and so does not wait for a cpu."""
 WORKER_DISK_MIB = 100
 """What a worker in an image may write beside the values that it copies."""
 
 
 class Workers:
-    """The workers of `framework`, each a copy of `pattern` with `slots` slots. False while there are none."""
+    """The table of the workers of `framework`, each made from the template `pattern` with `slots` slots. False while
+    there are none.
+    """
 
     def __init__(self, framework: Framework, pattern: ExecutorInfo, slots: int, links: Links) -> None:
         self._framework = framework

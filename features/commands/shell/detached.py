@@ -32,7 +32,7 @@ _STATES = {
     TaskState.ERROR: CommandState.FAILED,
     TaskState.KILLED: CommandState.KILLED,
 }
-"""All other states are LOST."""
+"""The state of a command for each state of its task. All other states are LOST."""
 
 T = TypeVar("T")
 

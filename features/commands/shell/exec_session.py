@@ -46,13 +46,17 @@ REPEAT_S = 5.0
 SILENCE_S = 25.0
 """How long a keep-alive is repeated. By then the agent has ended the silent session."""
 RECONNECT_S = 0.2
+"""The pause before a session's request is repeated when the agent is unavailable."""
 BULK_BYTES = 2 << 10
 """After a piece of output of this size, more is expected, and is asked for ahead."""
 DETACH_KEYS = b"\x10\x11"
 """Ctrl-P Ctrl-Q, as in Docker and in Mesos' command line."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGWINCH)
+"""The signals that ask for an end, which a session passes on to its command."""
 _WRITING = threading.Lock()
-"""A pipe takes a large write in pieces, between which another session's thread would write."""
+"""The lock around writes of output. A pipe takes a large write in pieces, between which another session's thread would
+write.
+"""
 
 
 class DetachKeys:
@@ -87,7 +91,9 @@ async def ask_until_answered(client: Client, agent: Address, request: Request, l
 
 
 class Notices:
-    """Passes each new `ExecResult.notice` to `write`, as a line that also suits a raw terminal."""
+    """A printer of an exec session's notices: it passes each new `ExecResult.notice` to `write`, as a line that also
+    suits a raw terminal.
+    """
 
     def __init__(self, write: Callable[[bytes], None]) -> None:
         self._write = write
@@ -103,8 +109,9 @@ class Notices:
 
 
 class SessionStreams:
-    """Moves the input and the output of the session `name`. Requests are repeated without limit, so the caller's
-    keep-alives must notice a silent agent. Raises MesosActorError for a refusal."""
+    """The client's transfer of the input and output of the exec session `name`. Requests are repeated without limit, so
+    the caller's keep-alives must notice a silent agent. Raises MesosActorError for a refusal.
+    """
 
     def __init__(
         self, client: Client, agent: Address, name: str, notices: Notices | None = None, is_step: bool = False
@@ -207,8 +214,10 @@ def shell_status(wait_status: int) -> int:
 
 
 class ExecSession:
-    """One session. `shown` returns the bytes to write to a descriptor for a piece of output, and the input is read from
-    the descriptor `source`. The methods raise Unavailable, and MesosActorError for a refusal."""
+    """The client of one exec session, which runs a further command inside a running task. `shown` returns the bytes to
+    write to a descriptor for a piece of output, and the input is read from the descriptor `source`. The methods raise
+    Unavailable, and MesosActorError for a refusal.
+    """
 
     def __init__(self, client: Client, agent: Address, shown: Callable[[int, bytes], bytes], source: int = 0) -> None:
         self.name = new_id()

@@ -33,14 +33,15 @@ from mesos_actor.runtime.client import BUSY_LIMIT_S, FIRST_BUSY_PAUSE_S, MAX_BUS
 from mesos_actor.runtime.connection import Connection
 
 FAILOVER_S = 60.0
-"""How long the search for a task waits for a new leader, and then for that leader to hear of the task."""
+"""How long the search for a task waits for a new leader, and then for that leader to learn of the task."""
 MAX_PLACES = 10_000
-"""A program that enters more tasks than this asks the leader for them anew."""
+"""Limit on the cached locations of tasks. A program that enters more tasks asks the leader for them anew."""
 KILL_WAIT_S = 10.0
 """How long a killed program may take to end. On a file system that hangs, it never does."""
 KILLED_STATUS = 128 + signal.SIGKILL
+"""The shell's exit status of a program that SIGKILL has ended."""
 OLD_REFUSAL = "only arguments and environment may be set"
-"""What an agent of 0.6 says to a directory."""
+"""The text with which an agent of 0.6 refuses a working directory."""
 
 Locate = Callable[[], Awaitable[CommandLocation]]
 """Returns where the command runs now. Raises MesosActorError if the command does not run."""
@@ -62,7 +63,9 @@ class _Place(NamedTuple):
 
 
 class Execs:
-    """The methods may be called from any thread. The client's thread starts with the first call."""
+    """The runner of all `CommandHandle.exec` calls of one `Commands`. Its methods may be called from any thread. The
+    client's thread starts with the first call.
+    """
 
     def __init__(self, cluster: Connection) -> None:
         self._cluster = cluster._replace(failover_timeout_s=FAILOVER_S)
@@ -195,7 +198,7 @@ class _Session:
             await ask_until_answered(self._client, self._agent, request, 2 * REPEAT_S)
 
     async def _start(self) -> None:
-        """Wait while the host has its most sessions."""
+        """Start the session, waiting while the host is at its limit of sessions."""
         start = StartExec(new_id(), self._name, self._container_id, self._call.command, keeps_detached=True)
         deadline_s = time.monotonic() + BUSY_LIMIT_S
         pauses_s = Backoff(FIRST_BUSY_PAUSE_S, MAX_BUSY_PAUSE_S)

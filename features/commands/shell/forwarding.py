@@ -32,14 +32,17 @@ if TYPE_CHECKING:
 WINDOW_BYTES = 8 * BATCH_BYTES
 """What is buffered for a connection whose program does not read, so that it stops no other connection."""
 LOOK_S = 1.0
-"""How often the leader is asked about the task."""
+"""The interval at which the leader is asked about the task to which connections are forwarded."""
 ACCEPT_AGAIN_S = 0.05
+"""The pause before the listener tries again to accept a connection."""
 CLOSE_S = 1.0
 """How long to wait for the agent to confirm the end. Otherwise the session times out."""
 
 
 class Tunnel:
-    """One session with the agent of `task`. `tell` gets messages for the user."""
+    """A session with the agent of `task` that carries forwarded TCP connections to a port of that task. `tell` gets
+    messages for the user.
+    """
 
     def __init__(self, client: Client, task: TaskRow, tell: Callable[[str], None]) -> None:
         self.task = task
@@ -133,8 +136,10 @@ def _is_ready(task: TaskRow) -> bool:
 
 
 class Forwarder:
-    """Follows a job. `find_tasks` returns its running tasks; it raises Unavailable while there are none, and another
-    MesosActorError when there will be none. `port` is as in StartForward."""
+    """A port forwarder that keeps a tunnel open to a running task of a job, as its tasks come and go. `find_tasks`
+    returns its running tasks; it raises Unavailable while there are none, and another MesosActorError when there will
+    be none. `port` is as in StartForward.
+    """
 
     def __init__(
         self,

@@ -27,6 +27,7 @@ from mesos_actor.runtime.agent_client import check_path
 from mesos_actor.runtime.client_thread import promise
 
 MAX_PATH_CHARS = 1_000
+"""Limit on the length of the path that `CommandHandle.output` takes."""
 
 OnOutput = Callable[[str, bytes], object]
 """Called with `stdout` or `stderr`, and the next bytes of that stream."""
@@ -238,7 +239,9 @@ def _data_of(chunk: Chunk) -> bytes:
 
 
 class Listener:
-    """Makes a command, and copies the scheduler's news of it to its `CommandHandle`; see `CommandListener`."""
+    """The `CommandListener` that creates a command, and copies its states and result from the scheduler to its
+    `CommandHandle`.
+    """
 
     def __init__(
         self, command_id: str, spec: TaskSpec, thread: SchedulerThread, execs: Execs, on_output: OnOutput | None

@@ -1,4 +1,4 @@
-"""Finds a NAT in the way of jobs that make connections of their own, which the masters cannot relay."""
+"""Warns of a NAT that would block the connections that jobs make by themselves, which the masters cannot relay."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 Listening = Literal["program", "jobs", "both"]
 MAX_NAMED = 3
+"""The most hosts that a warning about a NAT names."""
 
 
 def obstacles(listening: Listening, framework: JobRow, agents: Sequence[HostRow]) -> Iterator[str]:

@@ -27,7 +27,9 @@ T = TypeVar("T")
 
 
 class SchedulerThread(ClientThread):
-    """Calls `run(scheduler)` in a new thread. The exit of the interpreter kills the jobs and ends the thread."""
+    """The thread that runs the scheduler of a `Commands`, by calling `run(scheduler)`. The exit of the interpreter
+    kills the jobs and ends the thread.
+    """
 
     def __init__(self, scheduler: CommandScheduler, run: Callable[[CommandScheduler], object], log: Log) -> None:
         super().__init__(

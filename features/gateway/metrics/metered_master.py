@@ -1,4 +1,6 @@
-"""The master of a host that serves metrics. A plain Master spends no time on these counters."""
+"""A master that also counts its traffic, for hosts that serve metrics. A plain Master spends no time on these
+counters.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +25,11 @@ from mesos_actor.protocol.ids import Address, Node
 from mesos_actor.protocol.messages.base import Message
 
 ALLOCATE_TIMER = "allocate"
+"""The name of the leader's timer that starts a round of allocation."""
 MAX_PROBLEMS = 100
+"""The most problems whose texts are exported as labels."""
 MAX_PROBLEM_CHARS = 1_000
+"""Limit on each text of a problem in a label."""
 MAX_FRAMEWORKS = 1_000
 """Limit on the frameworks, oldest first, and on the principals whose counters are reported."""
 
@@ -43,7 +48,9 @@ def problem_series(found: Sequence[Problem]) -> Metrics:
 
 
 class TermMeter(Meter):
-    """Counts the traffic of one term and times its requests for allocation, and adds both to the term's metrics."""
+    """A meter that counts the messages of one leader's term and times its allocations, and adds both to the term's
+    metrics.
+    """
 
     def __init__(self, term: LeaderTerm) -> None:
         self.term = term

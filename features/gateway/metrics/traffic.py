@@ -35,7 +35,9 @@ CALLS: dict[type[Message], str] = {
     ReconcileOperations: "calls/reconcile_operations",
     AnswerInverseOffer: "calls/accept_inverse_offers",
 }
+"""Mesos' metric for each type of message from a framework."""
 DECLINED_INVERSE = "calls/decline_inverse_offers"
+"""Mesos' metric for calls that decline inverse offers."""
 EVENTS: dict[type[Message], str] = {
     scheduler.AgentLost: "events/failure",
     scheduler.ExecutorLost: "events/failure",
@@ -46,13 +48,15 @@ EVENTS: dict[type[Message], str] = {
     scheduler.Update: "events/update",
     OperationUpdate: "events/update_operation_status",
 }
+"""Mesos' metric for each type of message to a framework."""
 OFFER_OUTCOMES = ("sent", "accepted", "declined", "rescinded")
+"""The outcomes by which offers are counted."""
 COUNTERS = (
     *dict.fromkeys((*CALLS.values(), DECLINED_INVERSE, "calls/subscribe", *EVENTS.values())),
     *(f"offers/{outcome}" for outcome in OFFER_OUTCOMES),
     *(f"operations/{kind.lower()}" for kind in ("launch", "launch_group", *get_args(Kind))),
 )
-"""Every framework has these metrics, and the sums `calls`, `events` and `operations`."""
+"""The metrics that every framework has, beside the sums `calls`, `events` and `operations`."""
 SPARE_FRAMEWORKS = 100
 """The counters of removed frameworks are deleted when they outnumber the others by this many."""
 
@@ -66,7 +70,7 @@ def with_sums(counts: dict[str, int]) -> dict[str, int]:
 
 
 class Traffic:
-    """The counters of one term."""
+    """The counters of frameworks' calls, events and offers in one leader's term."""
 
     def __init__(self, tables: TermTables) -> None:
         self._cluster = tables.cluster

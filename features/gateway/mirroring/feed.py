@@ -22,18 +22,28 @@ from mesos_actor.protocol.senders import Sender
 ASK_AGAIN_US = 10 * SECOND_US
 """After this much silence the Watch is repeated; a live leader answers a repeat immediately."""
 WATCH_TIMER = "watch"
+"""The name of the timer that repeats an unanswered Watch, or tries the next master."""
 NEXT_TIMER = "next-watch"
+"""The name of the timer that sends a Watch which the rate limit has delayed."""
 BARRIER_TIMER = "read-barrier"
+"""The name of the timer that checks the HTTP requests which wait at the read barrier."""
 BARRIER_RETRY_US = SECOND_US // 2
+"""The interval of the read barrier's timer, and the first delay before a Watch is repeated for waiting requests."""
 MAX_BARRIER_RETRY_US = 4 * SECOND_US
-"""A silent leader gets ever fewer copies of a Watch. It computes each, so they would keep it overloaded."""
+"""The longest delay of the exponential back-off between repeats of a Watch for waiting HTTP requests. The leader
+computes an answer to each, so frequent repeats would keep it overloaded.
+"""
 INTERVAL_US = 40_000
+"""The average time between two Watches that the rate limit, a token bucket, allows."""
 BURST = 25
-"""Rate limit on Watches. Without it, a busy scheduler causes two round trips to the leader for each task."""
+"""The most Watches that the rate limit allows at once. Without the limit, a busy scheduler causes two round trips to
+the leader for each task.
+"""
 
 
 class Feed:
-    """Keeps an actor's mirror up to date, and calls `on_events` with the resulting events.
+    """The part of a gateway that keeps its mirror of the leader's state up to date, and calls `on_events` with the
+    resulting events.
 
     The actor calls `start` at startup, `link_lost` for every lost link, and `refused` for every refused Watch.
     The rate limit does not apply while `is_streamed` returns True, because a batch omits short-lived frameworks.
@@ -187,7 +197,9 @@ class Feed:
 
 
 class FeedActor(Actor):
-    """An actor that consists of a feed and other parts. Its constructor sets `feed`, and then calls `compose`."""
+    """The base class of actors that mirror the leader's state through a `Feed`. Its constructor sets `feed`, and then
+    calls `compose`.
+    """
 
     feed: Feed
 

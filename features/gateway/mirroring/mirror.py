@@ -23,54 +23,55 @@ from mesos_actor.protocol.messages.watching import AgentRow, Changes, FrameworkR
 # -- events, named as in Mesos' `master::Event` ------------------------------------------------------------------------
 
 Transition = tuple[int, str, str, str]
-"""`(time_us, state, reason, message)`"""
+"""One change of a task's state: `(time_us, state, reason, message)`."""
 
 
 class Restarted(msgspec.Struct, frozen=True):
-    """The mirror was rebuilt, so events may have been missed."""
+    """An event of the mirror: it was rebuilt from a full copy of the leader's state, so events may have been missed."""
 
 
 class TaskAdded(msgspec.Struct, frozen=True):
-    """A task was launched, or returned with its agent. `history` ends with the task's state at that time. Each later
-    transition in `task` follows as a TaskUpdated."""
+    """An event of the mirror: a task was launched, or returned with its agent. `history` ends with the task's state at
+    that time. Each later transition in `task` follows as a TaskUpdated.
+    """
 
     task: TaskRow
     history: tuple[Transition, ...]
 
 
 class TaskUpdated(msgspec.Struct, frozen=True):
-    """A task made this transition."""
+    """An event of the mirror: a task has made this transition to another state."""
 
     task: TaskRow
     transition: Transition
 
 
 class AgentAdded(msgspec.Struct, frozen=True):
-    """A new or previously unreachable agent registered."""
+    """An event of the mirror: a new or previously unreachable agent registered."""
 
     agent: AgentRow
 
 
 class AgentRemoved(msgspec.Struct, frozen=True):
-    """An agent became `unreachable` or `gone`. Mesos' event stream reports neither."""
+    """An event of the mirror: an agent became `unreachable` or `gone`. Mesos' event stream reports neither."""
 
     agent: AgentRow
 
 
 class FrameworkAdded(msgspec.Struct, frozen=True):
-    """A framework subscribed with this leader for the first time."""
+    """An event of the mirror: a framework subscribed with this leader for the first time."""
 
     framework: FrameworkRow
 
 
 class FrameworkUpdated(msgspec.Struct, frozen=True):
-    """A framework resubscribed or changed its FrameworkInfo."""
+    """An event of the mirror: a framework resubscribed or changed its FrameworkInfo."""
 
     framework: FrameworkRow
 
 
 class FrameworkRemoved(msgspec.Struct, frozen=True):
-    """A framework was removed; its tasks have ended before."""
+    """An event of the mirror: a framework was removed; its tasks have ended before."""
 
     framework: FrameworkRow
 
@@ -123,6 +124,7 @@ def restricted(state: MirroredState, principal: str) -> MirroredState:
 # -- the mirror --------------------------------------------------------------------------------------------------------
 
 COUNTED_OUT = ("unreachable", "gone")
+"""The states in which an agent counts as removed from the cluster."""
 
 
 class Mirror:

@@ -32,7 +32,7 @@ ExecutorKey = tuple[AgentId, FrameworkId, ExecutorId]
 
 
 class Holder(Struct, eq=False, kw_only=True):
-    """Base of agents and frameworks: their tasks, executors and offers."""
+    """The base class of mirrored agents and frameworks, with their tasks, executors and offers."""
 
     tasks: dict[int, TaskRow] = {}
     """Tasks that are active or whose terminal update is unacknowledged, by number."""
@@ -61,17 +61,17 @@ def _by_role(rows: Iterable[TaskRow | ExecutorRow | OfferRow]) -> dict[Role, Res
 
 
 class MirroredAgent(Holder):
-    """An agent."""
+    """An agent in a gateway's copy of the cluster's state."""
 
     row: AgentRow
     described: dict[str, Any] = {}
     """Cache of values derived from `row` alone. Copies of the agent share it, so a new row gets a new one."""
     usage: UsageRow | None = None
-    """None unless the mirror lacks the work of other teams."""
+    """The agent's total use; None unless the mirror lacks the work of other teams."""
 
 
 class MirroredFramework(Holder):
-    """A framework."""
+    """A framework in a gateway's copy of the cluster's state."""
 
     row: FrameworkRow
     unreachable: dict[int, TaskRow] = {}
@@ -100,7 +100,7 @@ class MirroredFramework(Holder):
 
 
 class MirroredState:
-    """All agents, frameworks, tasks, executors, offers and weights."""
+    """A gateway's copy of the cluster's state: all agents, frameworks, tasks, executors, offers and weights."""
 
     def __init__(self) -> None:
         self.master: MasterRow | None = None

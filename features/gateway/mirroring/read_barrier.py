@@ -1,4 +1,5 @@
-"""Holds HTTP requests until the mirror has all that the leader had acknowledged when they arrived.
+"""A read barrier for a gateway's mirror. Holds HTTP requests until the mirror has all that the leader had acknowledged
+when they arrived.
 
 This is Raft's "read index". A Watch that leaves after the request has arrived tells the leader's position, and the
 request is served once the mirror has come that far. All requests that wait share these Watches.
@@ -16,9 +17,11 @@ from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.messages.watching import Changes
 
 MAX_WAIT_US = 5 * SECOND_US
+"""The longest time that an HTTP request waits for the mirror to catch up."""
 MAX_BYTES_PER_PRINCIPAL = 64 << 20
+"""Limit on the total size of one principal's waiting HTTP requests."""
 OVERHEAD_BYTES = 16 << 10
-"""Charged for each request beside its body, so that their number is bounded too."""
+"""The size that is charged for each waiting request beside its body, so that their number is bounded too."""
 
 
 class _Held(msgspec.Struct):
@@ -31,7 +34,7 @@ class _Held(msgspec.Struct):
 
 
 class ReadBarrier:
-    """The waiting HTTP requests, oldest first."""
+    """The queue of HTTP requests that wait until the mirror has caught up with the leader, oldest first."""
 
     def __init__(self) -> None:
         self._held: dict[int, _Held] = {}

@@ -24,10 +24,15 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.transport.security import Keys
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AwaitDrain, ResumeBody, AbortResponse), Sender.PORT)
+"""The flow-control messages that the agent's HTTP port takes, and who may send them."""
 NATIVE_REGISTRATION = b"/mesos.internal.RegisterExecutorMessage "
+"""The part of a request line that marks the registration of a native executor driver."""
 MAX_SEARCHES = 50
+"""The most searches for the executor behind a native driver's registration."""
 SEARCH_PAUSE_S = 0.2
-"""A native driver registers only once, perhaps before the agent knows its process id. So its search is repeated."""
+"""The pause between two searches for the executor behind a connection. A native driver registers only once, perhaps
+before the agent knows its process id. So its search is repeated.
+"""
 
 
 class _AgentConnection(HttpConnection):
@@ -55,8 +60,9 @@ class _AgentConnection(HttpConnection):
 
 
 class AgentServer(HttpServer):
-    """The port `http` of an agent. HTTP requests go to the actor `agent`. `holders` is None in a cluster without keys.
-    Executors never need `tls`: their libraries cannot use it, and they are on this host."""
+    """The HTTP server of an agent, which is its port `http`. HTTP requests go to the actor `agent`. `holders` is None
+    in a cluster without keys. Executors never need `tls`: their libraries cannot use it, and they are on this host.
+    """
 
     actor = local("agent")
 
@@ -157,7 +163,7 @@ def executor_token(keys: Keys, container_id: ContainerId) -> str:
 
 
 class ExecutorCredentials:
-    """Recognizes executors, and leaves other clients to `others`."""
+    """An authenticator of HTTP requests that recognizes executors, and leaves other clients to `others`."""
 
     def __init__(self, keys: KeysOf, holders: SocketHolders, others: Authenticate) -> None:
         self._keys = keys

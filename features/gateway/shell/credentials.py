@@ -30,9 +30,13 @@ if TYPE_CHECKING:
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 SASL_SUFFIX = ".sasl"
+"""The suffix of the file that holds a principal's SASL secret."""
 SECRET_BYTES = 32
+"""The number of random bytes in a new secret."""
 MAX_SASL_FILE_BYTES = 256
+"""The most bytes that are read of a SASL file."""
 NOBODY = Principal("")
+"""The principal of an unauthenticated client."""
 PROXY_HEADERS = frozenset({"forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"})
 """Headers which show that the connection's source address is a proxy's and not the client's."""
 
@@ -108,7 +112,7 @@ class Credentials:
 
     @property
     def is_ready(self) -> bool:
-        """Whether a secret that is not known is wrong."""
+        """Whether the registered secrets are known, so that any other secret is wrong."""
         return self._authorized is None or self._registered() is not None
 
     def _find(self, secret: str) -> HttpSecret | None:

@@ -1,4 +1,5 @@
-"""Remembers the segment from which each native driver has connected, so that the connection back to it has that mark.
+"""Remembers the DSCP mark of the network segment from which each native Mesos driver has connected, so that the
+connection back to the driver has the same mark.
 
 A driver names a port at its own address. For a team's container, that address is its host's, where other teams publish
 ports too. Their segments drop the gateway's connection only if it has the mark that the caller's had.
@@ -18,7 +19,7 @@ if TYPE_CHECKING:  # the master imports this module too, and needs no HTTP parse
     from mesos_actor.features.gateway.shell.http_connection import HttpConnection
 
 MAX_DRIVERS = 4_096
-"""The drivers that are remembered. The connection to one follows its request at once."""
+"""Limit on the drivers whose marks are remembered. The connection to a driver follows its request at once."""
 UNKNOWN = MARKS[0]
 """The mark that reaches no port of a segment."""
 _TCP_SAVE_SYN = 27
@@ -42,7 +43,7 @@ def first_mark(connection: socket.socket) -> int:
 
 
 class DriverMarks:
-    """The marks of the drivers that have sent a request last."""
+    """A bounded table of the DSCP marks of the native drivers that have sent a request most recently."""
 
     def __init__(self) -> None:
         self._of_connection: WeakKeyDictionary[HttpConnection, int] = WeakKeyDictionary()

@@ -14,7 +14,7 @@ from mesos_actor.features.gateway.shell.cpu_time import work_ns
 from mesos_actor.protocol.ids import Principal
 
 QUANTUM_S = 0.005
-"""A request that takes more CPU time is expensive."""
+"""The CPU time above which an HTTP request counts as expensive."""
 ACTIVE_S = 1.0
 """How long an account counts as active after it was served."""
 
@@ -23,7 +23,9 @@ Serve = Callable[[], None]
 
 
 class FairQueue:
-    """Holds at most one entry for each connection. `cpu_s` returns this thread's CPU time."""
+    """A round-robin queue of HTTP requests by principal, with at most one entry for each connection. `cpu_s` returns
+    this thread's CPU time.
+    """
 
     def __init__(self, cpu_s: Callable[[], float] = lambda: work_ns() / 1e9) -> None:
         self._cpu_s = cpu_s

@@ -14,10 +14,13 @@ from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: dict[type[Message], Sender] = {MeasureHost: Sender.PORT}
+"""The messages that the port takes, and who may send them."""
 
 
 class HostLoadPort(BasePort):
-    """Answers each MeasureHost. `measure` returns further metrics by name."""
+    """The port that answers each MeasureHost with the load and memory of this host. `measure` returns further metrics
+    by name.
+    """
 
     def __init__(self, measure: Callable[[], dict[str, float]] = lambda: {}) -> None:
         self._measure = measure

@@ -1,4 +1,4 @@
-"""Stands between a client's socket and aiohttp, which parses the HTTP requests and formats the responses.
+"""The layer between a client's socket and aiohttp, which parses the HTTP requests and formats the responses.
 
 aiohttp alone reads whatever arrives, and drops a client's requests when the client closes. This module adds two rules:
 
@@ -28,17 +28,21 @@ from mesos_actor.protocol.validation.network import unmapped
 MAX_HEADER_BYTES = 64 << 10
 """Limit on the URL and headers of one request."""
 MAX_HEADERS = 100
+"""Limit on the number of headers of one request."""
 MAX_PIPELINED_UNAUTHENTICATED = 3
 """An unauthenticated client that sends more requests at once is disconnected."""
 REQUEST_TIMEOUT_S = 60.0
 """How long a request may take to arrive, once it has begun."""
 SERVER_NAME = "mesos-actor"
-"""aiohttp always sends a Server header, and its own would tell unauthenticated clients the versions of Python and
-aiohttp."""
+"""The value of the Server header. aiohttp always sends a Server header, and its own would tell unauthenticated clients
+the versions of Python and aiohttp.
+"""
 NEVER_S = 1e9
+"""A keep-alive timeout for aiohttp that is so long that it never expires."""
 IDLE_ITERATIONS = 5
-"""aiohttp does not tell whether it holds another request. It takes up to three iterations of the loop to start on one,
-so after this many it holds none."""
+"""The iterations of the event loop after which aiohttp is known to hold no further request. It does not report that,
+and takes up to three iterations to start on one.
+"""
 
 
 def _is_our_fault(record: logging.LogRecord) -> bool:
@@ -62,7 +66,7 @@ class ActiveExchange(Protocol):
 
 
 class ConnectionListener(Protocol):
-    """What a connection needs of its server; see http_server.py."""
+    """The interface of the HTTP server that each of its connections calls; see http_server.py."""
 
     def opened(self, connection: HttpConnection) -> None: ...
     def closed(self, connection: HttpConnection) -> None: ...
@@ -107,7 +111,7 @@ class _RequestHandler(web.RequestHandler):
 
 
 class HttpConnection(PacedInput):
-    """The server side of one connection. It serves one HTTP request at a time."""
+    """The server side of one HTTP connection. It serves one HTTP request at a time."""
 
     def __init__(self, server: ConnectionListener, turns: InputTurns) -> None:
         super().__init__(turns)

@@ -25,8 +25,9 @@ from mesos_actor.protocol.messages.http import HttpChunks, HttpResponse
 MAX_BODY_BYTES = 16 << 20
 """Limit on one request body, after decompression. The body of an unauthenticated request is discarded."""
 MIN_GZIP_BYTES = 1_024
+"""The size from which a response is compressed (Mesos: GZIP_MINIMUM_BODY_LENGTH)."""
 GZIP_LEVEL = 1
-"""Shorter responses are not compressed (Mesos: GZIP_MINIMUM_BODY_LENGTH). 7 MB take about 50 ms at this level."""
+"""The compression level of responses. 7 MB take about 50 ms at this level."""
 MAX_UNREAD_BYTES = 16 << 20
 """A client that leaves more of a stream unread is disconnected. A larger first write, a state snapshot, is allowed."""
 LAST_RESPONSE_S = 1.0
@@ -36,7 +37,7 @@ STREAMED = "application/recordio"
 
 
 class ExchangeListener(Protocol):
-    """What an exchange needs of its server; see http_server.py."""
+    """The interface of the HTTP server that the handler of each request calls; see http_server.py."""
 
     queue: FairQueue | None
     streams_requests: bool

@@ -36,15 +36,18 @@ BACKLOG = 1_024
 REVIEW_S = 2.0
 """Interval at which open connections are authenticated again, so that revoking a secret also ends its streams."""
 HANDSHAKE_TIMEOUT_S = 10.0
+"""The timeout of a TLS handshake."""
 ACCEPTS: Mapping[type[Message], Sender] = {HttpResponse: Sender.PORT, HttpChunks: Sender.PORT}
+"""The messages that the HTTP port takes, and who may send them."""
 
 Authenticate = Callable[[Mapping[str, str], HttpConnection], Principal]
 """Returns the principal for a request's headers and connection; empty if credentials are missing or wrong."""
 
 
 class HttpServer:
-    """Listens on `host` and `port` (0: any free port). With an empty `host`, connections come only from
-    `serve_connection`."""
+    """An HTTP server that passes requests to an actor. It listens on `host` and `port` (0: any free port). With an
+    empty `host`, connections come only from `serve_connection`.
+    """
 
     actor = local("gateway")
     """The actor that receives the requests."""
@@ -247,7 +250,9 @@ limit, the connections with most buffered are closed."""
 
 
 class Accounts:
-    """Tracks all connections and aborts those over a limit. `report` is called with the principal and the limit."""
+    """The HTTP server's accounting of connections and buffers by principal, which aborts the connections over a limit.
+    `report` is called with the principal and the limit.
+    """
 
     def __init__(self, report: Callable[[Principal, str], None]) -> None:
         self._report = report

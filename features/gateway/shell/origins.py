@@ -60,7 +60,7 @@ def _user_of(client: bytes, own: bytes, ports: bytes) -> int | None:
 
 
 class ByOrigin(Generic[T]):
-    """At most `limit` connections of all origins together."""
+    """A set of at most `limit` connections, grouped by their clients' origins, so that a flood evicts only its own."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit

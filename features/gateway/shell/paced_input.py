@@ -1,4 +1,4 @@
-"""Limits the time that reading and parsing the input of unauthenticated clients take from the event loop.
+"""A token bucket of CPU time that limits how long the event loop reads and parses the input of unauthenticated clients.
 
 The cost of input depends on its form: a read of one-byte chunks takes a thousand times as long as a plain one. So it
 is parsed in slices and timed. All unauthenticated clients together get at most half of the time, and BURST_S at once.
@@ -18,18 +18,21 @@ from mesos_actor.features.gateway.shell.cpu_time import work_ns
 BURST_S = 0.002
 """CPU time that unauthenticated clients may use without a pause."""
 SLICE_BYTES = 4 << 10
-"""Parsed without interruption, in less than a millisecond."""
+"""The size of a slice of input, which is parsed without interruption, in less than a millisecond."""
 READ_BYTES = 256 << 10
+"""The size of one read from a socket, as in asyncio."""
 SHORT_READ_BYTES = 1 << 10
-"""The size of a read (as in asyncio), and of one for an unauthenticated client that must wait, which bounds its
-unparsed input."""
+"""The size of a read for an unauthenticated client that must wait, which bounds its unparsed input."""
 MAX_SLICES_PER_TURN = 16
-"""Each slice may resume a connection, and the cost of its next read is known only afterwards."""
+"""The most slices that are parsed in one iteration of the loop. Each slice may resume a connection, and the cost of its
+next read is known only afterwards.
+"""
 
 
 class InputTurns:
-    """The input time of the unauthenticated clients of one server. `is_unauthenticated` returns whether a connection is
-    such a client."""
+    """The budget of CPU time that the unauthenticated clients of one server share for their input, and the queue of
+    those that wait for it. `is_unauthenticated` returns whether a connection is such a client.
+    """
 
     def __init__(self, is_unauthenticated: Callable[[Any], bool]) -> None:
         self.is_unauthenticated = is_unauthenticated
@@ -89,7 +92,8 @@ class InputTurns:
 
 
 class PacedInput(asyncio.BufferedProtocol, ABC):
-    """A connection whose input goes to `parse` as `turns` allows, one slice for each `ask_for_input`.
+    """The base class of a connection with rate-limited input. The input goes to `parse` as `turns` allows, one slice
+    for each `ask_for_input`.
 
     The subclass sets `transport` and `is_closed`.
     """

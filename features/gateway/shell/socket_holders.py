@@ -22,8 +22,9 @@ from mesos_actor.isolation.launcher.process_tree import children_of
 from mesos_actor.protocol.ids import ContainerId
 
 MAX_PROCESSES = 64
+"""The most processes of one executor that are searched for a socket. A larger executor needs the token."""
 MAX_DESCRIPTORS = 4_096
-"""Limits on the search in one executor. A larger executor needs the token."""
+"""Limit on the file descriptors that are searched in one executor. A larger executor needs the token."""
 PAUSE_FACTOR = 4
 """The pause after a search, as a multiple of its CPU time. A user's searches take at most a fifth of a processor."""
 
@@ -32,9 +33,11 @@ Endpoints = tuple[tuple[str, int], tuple[str, int]]
 
 
 class SocketHolders:
-    """`executors` returns the main process of each running executor, oldest first; 0 if it is not known yet.
-    It must return a new object after a change, and should not otherwise. `address_of` returns the address that only
-    this started executor can use, or an empty one."""
+    """A background search for the executor whose processes hold the client's end of a connection. `executors` returns
+    the main process of each running executor, oldest first; 0 if it is not known yet. It must return a new object after
+    a change, and should not otherwise. `address_of` returns the address that only this started executor can use, or an
+    empty one.
+    """
 
     def __init__(
         self,

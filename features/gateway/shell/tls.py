@@ -20,13 +20,17 @@ HANDSHAKE_RECORD = b"\x16"
 NEEDS_TLS_TEXT = b"This server needs TLS; use https://\n"
 _HEAD = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: %d\r\n\r\n" % len(NEEDS_TLS_TEXT)
 READ_BYTES = 64 << 10
+"""The most input that is discarded from a client without TLS before it is turned away."""
 MAX_SILENT = 256
+"""Limit on the connections that have sent nothing yet. A further one closes the oldest of the origin that has most."""
 SILENT_S = 10.0
-"""Connections that have sent nothing yet, and how long each may. A further one closes the oldest of the origin
-that has most."""
+"""How long a new connection may take to send its first byte."""
 ACCEPT_PAUSE_S = 1.0
+"""The pause after a failure to accept a connection."""
 ACCEPT_BATCH = 64
-"""Connections taken in one iteration of the loop. In the kernel's queue, origins cannot take turns."""
+"""The most connections that are accepted in one iteration of the loop. In the kernel's queue, origins cannot take
+turns.
+"""
 
 
 class Tls:
@@ -147,18 +151,25 @@ class FirstBytes:
 # Handshakes get at most half of the time, and origins (origins.py) take turns in starting them.
 
 MAX_WAITING = 1_024
+"""Limit on the TLS handshakes that wait to begin. A further one ends the oldest of the origin that has most."""
 MAX_STARTED = 256
-"""Handshakes that wait, and unfinished ones. A further one ends the oldest of the origin that has most."""
+"""Limit on the TLS handshakes that have begun and not ended. A further one ends the oldest of the origin that
+has most.
+"""
 BURST_S = 0.02
 """CPU time that handshakes may use before new ones wait."""
 MAX_BURST_S = 0.25
-"""Beyond this, started handshakes fail. Only clients that hold back their hellos, to send them together, get so far."""
+"""The CPU time of handshakes beyond which even started ones fail. Only clients that hold back their hellos, to send
+them together, get so far.
+"""
 
 Start = Callable[[socket.socket, ssl.SSLContext], "asyncio.Task[Any]"]
 
 
 class Handshakes:
-    """`start` begins a handshake, and returns a task that ends with it."""
+    """A queue that limits the CPU time of TLS handshakes, and lets the clients' origins take turns. `start` begins a
+    handshake, and returns a task that ends with it.
+    """
 
     def __init__(self, start: Start) -> None:
         self._start = start
@@ -170,6 +181,8 @@ class Handshakes:
         timed = self._timed
 
         class TimedSession(ssl.SSLObject):
+            """A TLS session that charges the CPU time of its handshake to the queue's budget."""
+
             def do_handshake(self) -> None:
                 timed(super().do_handshake)
 

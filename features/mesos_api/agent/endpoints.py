@@ -24,7 +24,7 @@ from mesos_actor.protocol.resources.operations import redacted
 
 
 class AgentEndpoints:
-    """Answers with Mesos' fields in Mesos' order."""
+    """The handlers of the agent's v0 HTTP endpoints, which answer with Mesos' fields in Mesos' order."""
 
     def __init__(self, view: AgentView, measurements: Measurements) -> None:
         self._view = view

@@ -25,8 +25,9 @@ from mesos_actor.protocol.messages.scheduler import FromExecutor, ToExecutor
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 
 HEARTBEAT_TIMER = "executor-heartbeat"
+"""The name of the timer that sends heartbeats to HTTP executors."""
 HEARTBEAT_US = 30 * 60 * SECOND_US
-"""Mesos: DEFAULT_EXECUTOR_HEARTBEAT_INTERVAL."""
+"""The interval of the heartbeats to an HTTP executor (Mesos: DEFAULT_EXECUTOR_HEARTBEAT_INTERVAL)."""
 WINDOW_BYTES = 1 << 20
 """Event bytes that are written before the agent waits for the executor to read."""
 NOT_IDENTIFIED = "The request has no executor's token, and its connection belongs to no known executor's process"
@@ -67,7 +68,7 @@ class Subscription:
                 ctx.send(HTTP, AwaitDrain(self.exchange))
 
     def on_drained(self, ctx: Context) -> None:
-        """Continue writing."""
+        """Continue writing events, now that the executor has read the earlier ones."""
         self._unconfirmed_bytes = 0
         self.write(ctx, ())
 

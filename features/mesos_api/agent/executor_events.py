@@ -40,7 +40,9 @@ from mesos_actor.protocol.messages.values import DEFAULT_KILL_GRACE_MS, Command,
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 CHANGED_CHECKS = {f"REASON_{reason}": purpose for purpose, reason in CHECK_REASONS.items()}
+"""The kind of check whose result has changed, for each Mesos reason that reports such a change."""
 UUID_BYTES = 16
+"""The length of a status update's UUID."""
 REPORTED_AS_FAILED = ("LOST", "DROPPED", "GONE", "GONE_BY_OPERATOR")
 """Terminal states that Mesos accepts from executors, but that only masters and agents may report here."""
 
@@ -168,21 +170,25 @@ def _status_error(status: Json, executor: Executor) -> str:
 # -- the backlog -------------------------------------------------------------------------------------------------------
 
 MAX_WAITING_BYTES = 64 << 20
-"""Framework messages beyond this, for all executors together, are dropped. Tasks are bounded by `max_tasks`."""
+"""Limit on the queued framework messages of all executors together; further ones are dropped. Tasks are bounded by
+`max_tasks`.
+"""
 MAX_WAITING = 200_000
-"""With more events waiting the executor is disconnected, and must register again."""
+"""Limit on one executor's queued events. Above it the executor is disconnected, and must register again."""
 
 T = TypeVar("T")
 
 
 class BacklogTotal:
-    """The size of the framework messages in all backlogs of an agent."""
+    """A counter of the bytes of the framework messages that are queued for all executors of an agent."""
 
     size_bytes = 0
 
 
 class EventBacklog(Generic[T]):
-    """One executor's events, oldest first. Call `clear` before dropping a backlog."""
+    """The queue of the events that one executor has not been sent yet, oldest first. Call `clear` before dropping a
+    backlog.
+    """
 
     def __init__(self, total: BacklogTotal) -> None:
         self._total = total

@@ -37,6 +37,7 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.output_limit import gap_line
 
 FILES = local("files")
+"""The address of the port that reads sandbox files."""
 PAGE_BYTES = 64 << 10
 """Limit on one answer of `/files/read` and READ_FILE (Mesos: 16 pages)."""
 MAX_READS = 256
@@ -44,14 +45,17 @@ MAX_READS = 256
 MAX_DOWNLOADS_PER_PRINCIPAL = 32
 """Limit on streamed downloads, which last for as long as their client does not read."""
 MAX_TIME_S = 9_000_000_000
-"""Modification times are clamped to what 64 bits of nanoseconds hold."""
+"""The latest modification time that is reported: about what 64 bits of nanoseconds hold."""
 VIRTUAL_PATH = re.compile(r"/frameworks/([^/]+)/executors/([^/]+)/runs/([^/]+)(?:/(.*))?", re.DOTALL)
+"""The pattern of Mesos' virtual path to a sandbox, with its framework, executor, run and the path inside."""
 
 Then = Callable[[Context, PathContents], None]
 
 
 class FileServer:
-    """Serves files. Every method that takes an HTTP request raises CallError if the request is refused at once."""
+    """The part of an agent that serves sandbox files over HTTP. Every method that takes an HTTP request raises
+    CallError if the request is refused at once.
+    """
 
     def __init__(self, view: AgentView) -> None:
         self._view = view

@@ -26,10 +26,13 @@ from mesos_actor.protocol.senders import Sender
 MAX_WAITING = 1_000
 """Limit on requests that wait for the host's load."""
 RESOURCES = ("cpus", "gpus", "mem", "disk")
+"""The resources that have metrics of their own."""
 LIVE_STATES = ("staging", "starting", "running", "killing")
+"""The states by which the agent's metrics count the tasks that have not ended."""
 END_STATES = {"finished": "FINISHED", "failed": "FAILED", "killed": "KILLED", "gone": "GONE", "lost": "DROPPED"}
 """Mesos' counter -> the state that it counts."""
 EXECUTOR_STATES = ("registering", "running", "terminating")
+"""The states by which the agent's metrics count executors."""
 PREFIXES = {"task_fetches": "containerizer/fetcher", "path_removals": "gc"}
 """The prefix of a metric, by its name without the last word; `slave` for all others."""
 OF_ABSENT_FEATURES = (
@@ -50,6 +53,7 @@ FAMILIES = (
     Family("task_states_current", "gauge", "Live tasks by state.", "slave/tasks_", "state", LIVE_STATES),
     Family("task_states_exit", "counter", "Ended tasks by state.", "slave/tasks_", "state", END_STATES),
 )
+"""The agent's Prometheus families that are made from Mesos' metrics."""
 
 
 def snapshot(view: AgentView, updates: Mapping[str, int], now_us: int) -> Metrics:
@@ -136,8 +140,9 @@ def statistics(executor: ExecutorView, usage: Usage) -> Json:
 
 
 class Measurements:
-    """Asks the host and the containerizer for current figures. Methods raise CallError when too many HTTP requests
-    wait."""
+    """The part of an agent that collects current metrics from the host and the containerizer, for HTTP requests.
+    Methods raise CallError when too many HTTP requests wait.
+    """
 
     def __init__(self, view: AgentView, agent: Agent) -> None:
         self._view = view

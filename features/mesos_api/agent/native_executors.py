@@ -40,18 +40,23 @@ RECEIVED = ("RegisterExecutor", "ReregisterExecutor", "StatusUpdate", "ExecutorT
 PEER = re.compile(r"(executor[\w()-]{0,100})@[\w.:\[\]-]{1,255}:([0-9]{1,5})", re.ASCII)
 """A driver's pid. Its name becomes the path of the agent's requests, so an executor must not choose it freely."""
 RECONNECT_TIMER = "reconnect-executor:"
+"""Prefix of the timer that reconnects to an executor's driver; the container's id follows."""
 RECONNECT_US = 500_000
 """Pause before each attempt to reconnect. Attempts end with the executor's registration timeout."""
 SLICE_TIMER = "driver-slice:"
+"""Prefix of the timer that sends a driver its next slice of messages; the driver's pid follows."""
 SLICE_BYTES = 48 << 10
+"""The size of the messages that are encoded for one driver at once."""
 SLICE_GAP_US = 1_000
-"""How much is encoded at once, and the pause before a driver's next slice."""
+"""The pause before a driver's next slice of messages."""
 CONNECTED = Address("/libprocess:driver")
 """The `address` of a connected executor, whose messages go through its `channel`."""
 
 
 class NativeExecutors:
-    """Serves native executor drivers. Callers are authenticated as in `api`."""
+    """The part of an agent that serves executors which use Mesos' native driver. Callers are authenticated as
+    in `api`.
+    """
 
     def __init__(self, view: AgentView, executors: Executors, api: ExecutorApi) -> None:
         self._view = view

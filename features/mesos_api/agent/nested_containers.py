@@ -58,14 +58,17 @@ from mesos_actor.protocol.messages.http import (
 from mesos_actor.protocol.senders import Sender
 
 RECORDIO = "application/recordio"
+"""The media type of a stream of RecordIO records."""
 MAX_INPUTS = 128
+"""Limit on the agent's open input streams."""
 MAX_INPUTS_PER_PRINCIPAL = 16
+"""Limit on one principal's open input streams."""
 MAX_INPUT_RECORD_BYTES = 1 << 20
 """Limit on the buffer of an input stream, which any principal can fill before the stream names a session."""
 MAX_WAITERS = 1_000
 """Limit on the waiting requests of one principal."""
 NO_TERMINAL = "I/O switchboard server was disabled for this container"
-"""Mesos' command line recognizes this text."""
+"""The error for attaching to a container that has no terminal. Mesos' command line recognizes this text."""
 
 
 class _Session(msgspec.Struct):
@@ -74,7 +77,7 @@ class _Session(msgspec.Struct):
     name: str
     request: HttpRequest
     media_type: str = ""
-    """Of the output, which the response carries; empty if it carries none."""
+    """The media type of the output, which the response carries; empty if it carries none."""
     is_detached: bool = False
     """Whether the session outlasts its request."""
     read_bytes: int = 0
@@ -94,7 +97,9 @@ class _Input(msgspec.Struct):
 
 
 class NestedContainers:
-    """Serves the calls. Every method that takes an HTTP request raises CallError if the request is refused at once."""
+    """The part of an agent that serves Mesos' calls for nested containers, by running exec sessions. Every method that
+    takes an HTTP request raises CallError if the request is refused at once.
+    """
 
     def __init__(self, sessions: ExecSessions) -> None:
         self._sessions = sessions
@@ -391,6 +396,7 @@ def _unknown(name: str) -> CallError:
 # -- conversion --------------------------------------------------------------------------------------------------------
 
 SESSION = "launch_nested_container_session"
+"""The field of agent.Call that holds a LAUNCH_NESTED_CONTAINER_SESSION."""
 STATUSES = {"unknown-container": 404, "unauthorized": 403, "invalid": 400, "unsupported": 501, "full": 503}
 """Reason of ExecRefused -> HTTP status."""
 

@@ -21,12 +21,13 @@ from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
 
 WAITS = ("WAIT_CONTAINER", "WAIT_NESTED_CONTAINER")
+"""The calls that wait for a container's end, which executors may make too."""
 NO_PROVIDERS = "Missing required flag --resource_provider_config_dir"
 """The answer of a Mesos agent without resource providers (src/resource_provider/daemon.cpp)."""
 
 
 class AgentOperatorApi:
-    """Decodes calls, and passes each to the part that answers it."""
+    """The handler of an agent's v1 operator API, which decodes each call and passes it to the part that answers it."""
 
     def __init__(
         self,
@@ -112,6 +113,7 @@ class AgentOperatorApi:
 # -- tasks, executors and frameworks -----------------------------------------------------------------------------------
 
 TASK_LISTS = ("pending", "queued", "launched", "terminated", "completed")
+"""The names of the lists of tasks in the answer to GET_TASKS."""
 
 
 def _state(view: AgentView, frameworks: list[FrameworkView]) -> Json:

@@ -24,11 +24,11 @@ from mesos_actor.protocol.messages.watching import TaskRow
 from mesos_actor.protocol.resources.bundle import Resources
 
 FORGOTTEN = FrameworkInfo("", capabilities=())
-"""Stands for the description of a framework whose ended tasks were read from disk."""
+"""A placeholder for the description of a framework whose ended tasks were read from disk."""
 
 
 class ExecutorView(msgspec.Struct, kw_only=True):
-    """One container, with its tasks by the names of Mesos' lists."""
+    """One container as Mesos' agent API shows it: an executor, with its tasks by the names of Mesos' lists."""
 
     framework_id: FrameworkId
     executor_id: str
@@ -37,11 +37,11 @@ class ExecutorView(msgspec.Struct, kw_only=True):
     is_custom: bool
     is_running: bool = False
     resources: Resources = Resources()
-    """Of the executor and its live tasks together."""
+    """The resources of the executor and its live tasks together."""
     own_resources: Resources = Resources()
     pid: int = 0
     tasks: dict[str, list[TaskRow]] = msgspec.field(default_factory=lambda: defaultdict(list))
-    """By `queued`, `launched`, `terminated` (the end is not acknowledged yet) and `completed`."""
+    """The tasks by list: `queued`, `launched`, `terminated` (the end is not acknowledged yet) and `completed`."""
 
     @property
     def name(self) -> str:
@@ -55,7 +55,7 @@ class ExecutorView(msgspec.Struct, kw_only=True):
 
 
 class FrameworkView(NamedTuple):
-    """One framework with its executors, oldest first."""
+    """One framework as Mesos' agent API shows it, with its executors, oldest first."""
 
     framework_id: FrameworkId
     info: FrameworkInfo
@@ -64,7 +64,9 @@ class FrameworkView(NamedTuple):
 
 
 class AgentView:
-    """Reads the agent's tables. `work_dir` is the absolute path of the directory that holds `sandboxes`."""
+    """A read-only view of an agent's tables in Mesos' structure of frameworks, executors and tasks. `work_dir` is the
+    absolute path of the directory that holds `sandboxes`.
+    """
 
     def __init__(self, agent: Agent, work_dir: str) -> None:
         self.resources = agent.resources

@@ -34,6 +34,7 @@ PARAMETERS = ("cap-drop", "env", "hostname", "read-only", "ulimit", "user", "wor
 CAPABILITY_SETS = ("effective_capabilities", "capability_info", "bounding_capabilities")
 """The fields of LinuxInfo that name capabilities. A container gets only the capabilities that all given sets hold."""
 MAX_IGNORED_CHARS = 300
+"""Limit on the text that lists a task's fields which have no effect."""
 
 
 def in_container(command: Command, info: Json) -> Command:
@@ -137,7 +138,7 @@ def port_mappings_of(network: Json) -> tuple[PortMapping, ...]:
 
 
 def _port_mapping_json(mapping: PortMapping) -> Json:
-    """Mesos has no field for the host's address."""
+    """Convert a port mapping, without the host's address, for which Mesos has no field."""
     return {"host_port": mapping.host_port, "container_port": mapping.container_port, "protocol": mapping.protocol}
 
 
@@ -220,6 +221,7 @@ def _volume_json(volume: Volume) -> Json:
 
 
 MAX_USES = 2 * MAX_TASK_SECRETS
+"""Limit on the variables and paths in which one task uses secrets."""
 
 
 def is_secret_volume(volume: Json) -> bool:

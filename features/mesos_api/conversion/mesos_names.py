@@ -30,10 +30,13 @@ AGENT_CAPABILITIES = (
     "AGENT_DRAINING",
     "TASK_RESOURCE_LIMITS",
 )
+"""The Mesos capabilities that are reported for every agent."""
 FRAMEWORK_CAPABILITIES = ("MULTI_ROLE", "RESERVATION_REFINEMENT", "PARTITION_AWARE", "TASK_KILLING_STATE")
 """Capabilities reported for frameworks that use this cluster's own protocol."""
 RECOVERING = "recovering"
+"""The state of an agent that is in the registry, but has not registered with this leader yet."""
 NAMES = {str(reason): name for reason, name in REASONS.items()} | {str(notice): "" for notice in Notice}
+"""Mesos' name for each of our reasons and notices that differs; empty where Mesos reports none."""
 OF_MASTER = frozenset(
     {
         Reason.AGENT_DISCONNECTED,
@@ -157,6 +160,7 @@ MASTER_TEXTS = (
 )
 """A pattern for the start of a master's text, and Mesos' replacement."""
 SIGNALLED = re.compile(r"(Command terminated with signal) SIG(\w+)")
+"""The pattern of our message about a command that a signal has ended, which Mesos words differently."""
 SIGNALS = {
     "ABRT": "Aborted",
     "BUS": "Bus error",

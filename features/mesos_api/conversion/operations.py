@@ -31,6 +31,7 @@ OPERATOR_CALLS: dict[str, Kind] = {
     "GROW_VOLUME": "GROW_VOLUME",
     "SHRINK_VOLUME": "SHRINK_VOLUME",
 }
+"""The type of resource operation for each call of the operator API that changes resources."""
 KINDS: dict[str, Kind] = {kind: kind for kind in OPERATOR_CALLS.values()}
 """The supported types of Offer.Operation, other than launches."""
 

@@ -52,14 +52,17 @@ from mesos_actor.protocol.validation.discovery import discovery_error
 Json = dict[str, Any]
 
 MILLISECOND_NS = 1_000_000
+"""The nanoseconds in a millisecond."""
 MAX_CACHED = 256
+"""Limit on the entries of each cache in this module."""
 MAX_CACHED_BYTES = 2_048
-"""Limits on the entries of this module's caches, and on one cached list of resources."""
+"""Limit on the size of one cached list of resources."""
 MAX_LIMIT = 1e12
-"""A limit of this many cpus or MiB counts as infinite."""
+"""The number of cpus or MiB from which a task's limit counts as infinite."""
 ORDER = {"ports": 0, "cpus": 1, "mem": 2, "disk": 3}
 """Mesos' order of resources in an offer; other resources follow."""
 UNUSED_RESOURCE_FIELDS = ("allocation_info", "provider_id")
+"""The fields of a mesos.v1.Resource that conversion ignores."""
 LOST_STATES = frozenset(
     {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}
 )
@@ -81,7 +84,7 @@ REASONS = {
 
 
 class Capabilities(NamedTuple):
-    """The capabilities of a framework that affect translation."""
+    """The Mesos capabilities of a framework that affect how its offers and statuses are translated."""
 
     multi_role: bool = False
     reservation_refinement: bool = False
@@ -426,6 +429,7 @@ def add_address(status: Json, agent_address: str) -> Json:
 
 
 REMOTE_REFUSE_MS = 60_000
+"""How long the gateway declines an agent that a framework must not see, such as one in another region."""
 REMOTE = "the agent is in another region than the masters, and the framework is not REGION_AWARE"
 
 
@@ -471,6 +475,7 @@ def _discovery_message(value: Discovery | NamedPort) -> Json:
 
 
 CHECK_REASONS = {HEALTH: "TASK_HEALTH_CHECK_STATUS_UPDATED", GENERAL: "TASK_CHECK_STATUS_UPDATED"}
+"""Mesos' reason for a status that reports a changed result, by the kind of check."""
 _TIMES = {
     "delay_seconds": "delay_ms",
     "interval_seconds": "interval_ms",

@@ -22,7 +22,9 @@ from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.messages.http import HttpRequest
 
 MAX_BODY_BYTES = 16 << 20
-"""Equals the limit on this cluster's own messages. A call that launches 10,000 tasks has 5 MB."""
+"""Limit on the size of a body that is decoded, which equals the limit on this cluster's own messages. A call that
+launches 10,000 tasks has 5 MB.
+"""
 
 
 def read_json(kind: str, body: bytes) -> dict[str, Any]:
@@ -98,9 +100,11 @@ def _last(kind: str) -> str:
 # -- media types -------------------------------------------------------------------------------------------------------
 
 PROTOBUF = "application/x-protobuf"
+"""The media type of protobuf."""
 READERS = {JSON: only_reading()(read_json), PROTOBUF: only_reading()(read_protobuf)}
+"""The decoders of Mesos' messages, by media type."""
 WRITERS = {JSON: write_json, PROTOBUF: write_protobuf}
-"""Decoders and encoders of Mesos' messages, by media type."""
+"""The encoders of Mesos' messages, by media type."""
 
 
 def check_post(request: HttpRequest) -> None:

@@ -30,15 +30,16 @@ MAX_NAMED = 1_000
 """Limit on the missing fields listed in one error."""
 
 MAX_DOUBLE = 1.7976931348623157e308
+"""The largest finite value of a protobuf `double`."""
 _ABSENT = object()
 
 
 class NoJson(ValueError):
-    """The body is not valid JSON."""
+    """The error for a body that is not valid JSON."""
 
 
 class Unfit(ValueError):
-    """The JSON does not match the message's schema."""
+    """The error for JSON that does not match the message's schema."""
 
 
 def read(kind: str, body: bytes) -> dict[str, Any]:

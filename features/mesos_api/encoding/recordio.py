@@ -5,8 +5,9 @@ from __future__ import annotations
 from mesos_actor.features.gateway.answers import CallError
 
 MAX_RECORD_BYTES = 16 << 20
+"""The default limit on the size of one record that is read."""
 MAX_LENGTH_DIGITS = 20
-"""The digits of a 64-bit number."""
+"""The most digits in a record's length: those of a 64-bit number."""
 
 
 def record(data: bytes) -> bytes:

@@ -25,19 +25,23 @@ _TYPES = {1: "double", 3: "int64", 4: "uint64", 5: "int32", 8: "bool", 9: "strin
 """The scalar types that Mesos uses, by their numbers in descriptor.proto."""
 
 POOL: Any = descriptor_pool.DescriptorPool()
-"""Separate from the default pool, in which a Mesos client in this process may have the same names."""
+"""The pool of the descriptors of Mesos' messages. It is separate from the default pool, in which a Mesos client in this
+process may have the same names.
+"""
 POOL.AddSerializedFile(SERIALISED)
 
 
 class Enum(msgspec.Struct, frozen=True, eq=False):
-    """An enum type. `numbers` maps names to wire values."""
+    """The schema of a protobuf enum type. `numbers` maps names to wire values."""
 
     numbers: dict[str, int]
     names: dict[int, str]
 
 
 class Field(msgspec.Struct, frozen=True, eq=False, dict=True):
-    """One field; `type` is the name of a scalar type, message or enum. Of a map, these describe the values."""
+    """The schema of one field of a protobuf message; `type` is the name of a scalar type, message or enum. Of a map,
+    these describe the values.
+    """
 
     name: str
     number: int
@@ -54,7 +58,9 @@ class Field(msgspec.Struct, frozen=True, eq=False, dict=True):
 
 
 class Message(msgspec.Struct, frozen=True, eq=False):
-    """A message type. `by_name` has the fields in .proto order, which is also their order in JSON."""
+    """The schema of a protobuf message type. `by_name` has the fields in .proto order, which is also their order in
+    JSON.
+    """
 
     name: str
     by_name: dict[str, Field]

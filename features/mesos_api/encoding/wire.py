@@ -15,14 +15,17 @@ from google.protobuf.message import DecodeError
 from mesos_actor.features.mesos_api.encoding.schema import MAX_VALUES, POOL, Enum, Field, Message, message, normal
 
 VARINT = 0
+"""Protobuf's wire type of integers, enums and booleans."""
 DOUBLE = 1
+"""Protobuf's wire type of 64-bit values."""
 BYTES = 2
+"""Protobuf's wire type of length-delimited values: strings, bytes and messages."""
 FLOAT = 5
-"""Wire types."""
+"""Protobuf's wire type of 32-bit values."""
 
 
 class MalformedMessage(ValueError):
-    """The bytes are not a valid encoding of the message type."""
+    """The error for bytes that are not a valid protobuf encoding of the message type."""
 
 
 def read(kind: str, data: bytes) -> dict[str, Any]:

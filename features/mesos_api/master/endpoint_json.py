@@ -55,7 +55,7 @@ COUNTED = ("STAGING", "STARTING", "RUNNING", "KILLING", "FINISHED", "KILLED", "F
 
 
 def more(encoded: bytes, others: Json) -> bytes:
-    """Return the encoded object `one` with the fields `others` appended."""
+    """Return the JSON object `encoded` with the fields `others` appended."""
     return encoded[:-1] + b"," + encode(others)[1:]
 
 
@@ -245,7 +245,9 @@ def states_json(holder_states: Mapping[Any, int]) -> dict[str, int]:
 
 
 class EndpointJson:
-    """Encodes frameworks and tasks, and caches the encoded tasks and offers."""
+    """A JSON encoder of frameworks and tasks for the master's v0 endpoints, with a cache of encoded tasks and
+    offers.
+    """
 
     def __init__(self, mirror: Mirror) -> None:
         self.tasks = KeptTexts(lambda row: encode(task_json(row, mirror.state.address_of(row))), MAX_KEPT_BYTES)

@@ -55,7 +55,7 @@ TASK_LIMIT = 100
 
 
 class Endpoints:
-    """Routes and handlers of the read-only endpoints."""
+    """The routes and handlers of the master's read-only v0 HTTP endpoints, such as `/state`."""
 
     def __init__(self, facts: Facts) -> None:
         self._facts = facts
@@ -262,6 +262,7 @@ def _amounts(resources: Resources) -> dict[str, float]:
 # Each endpoint is translated into a call of the operator API.
 
 PARSING = "Failed to parse body into JSON: "
+"""The start of Mesos' error text for invalid JSON, which the v0 endpoints replace by their own."""
 
 
 class EndpointChangeRequests:

@@ -38,12 +38,13 @@ from mesos_actor.protocol.messages.watching import FrameworkRow
 HEARTBEAT_US = 15 * SECOND_US
 """The longest time between two events (Mesos: DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""
 MAX_STREAMS = 1_000
-"""At this limit a new stream closes the oldest stream of the principal that has most (Mesos closes the oldest of
-all: --max_operator_event_stream_subscribers)."""
+"""Limit on open event streams. At the limit a new stream closes the oldest stream of the principal that has most (Mesos
+closes the oldest of all: --max_operator_event_stream_subscribers).
+"""
 
 
 class EventStreams:
-    """Sends the mirror's events to all subscribers."""
+    """The operator API's open event streams, which send changes of the cluster's state to all subscribers."""
 
     def __init__(self, mirror: Mirror) -> None:
         self._mirror = mirror

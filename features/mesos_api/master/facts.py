@@ -26,6 +26,7 @@ from mesos_actor.protocol.senders import Sender
 HOST = local("host")
 """Address of the port that measures the host's load."""
 ANONYMOUS = "anonymous"
+"""The principal of HTTP clients in a cluster without keys."""
 MAX_QUESTIONS = 1_000
 """Limit on pending requests to HOST."""
 MEASURE_TERM = OperationId("measure-term")
@@ -33,12 +34,15 @@ MEASURE_TERM = OperationId("measure-term")
 MEASURE_US = SECOND_US
 """How long requests wait for the leader's own metrics, and for how long those are reused."""
 NOT_MEASURED = TermMeasured(MEASURE_TERM)
+"""The empty measurement that stands in while the leader's own metrics are unknown."""
 
 Tell = Callable[[Context, Metrics], None]
 
 
 class Facts:
-    """Gives endpoints the state, identity and metrics of the cluster. `own` is this host's master."""
+    """The gateway's source of the cluster's state, identity and metrics for its HTTP endpoints. `own` is this host's
+    master.
+    """
 
     def __init__(self, feed: Feed, streams: EventStreams, own: Address, hostname: str, attributes: Attributes) -> None:
         self.domain = domain_field(attributes)

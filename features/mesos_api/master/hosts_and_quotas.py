@@ -34,8 +34,11 @@ from mesos_actor.protocol.validation.hosts import MAX_DRAIN_MS, NOT_CORDONED, ca
 from mesos_actor.protocol.validation.quotas import INVALID, overcommitment, quota_error, updated
 
 AGENT_CALLS = ("DEACTIVATE_AGENT", "DRAIN_AGENT", "REACTIVATE_AGENT")
+"""The operator API's calls that deactivate, drain or reactivate one agent."""
 ACTIONS = {"UPDATE_MAINTENANCE_SCHEDULE": "replace", "START_MAINTENANCE": "down", "STOP_MAINTENANCE": "up"}
+"""The leader's action for each of the operator API's maintenance calls."""
 HOST_CALLS = (*AGENT_CALLS, *ACTIONS)
+"""The operator API's calls that change agents or their maintenance."""
 _NO_ID = OperationId("")
 
 
@@ -83,6 +86,7 @@ def _machines(machines: Iterable[Json]) -> tuple[MachineId, ...]:
 # -- quotas ------------------------------------------------------------------------------------------------------------
 
 QUOTA_CALLS = ("UPDATE_QUOTA", "SET_QUOTA", "REMOVE_QUOTA")
+"""The operator API's calls that change quotas."""
 _SET_FAILED = "Failed to validate set quota request: "
 
 
@@ -154,7 +158,7 @@ def numbers(amounts_milli: Mapping[str, int]) -> dict[str, float]:
 
 
 def quota_status(state: MirroredState) -> Json:
-    """A QuotaStatus."""
+    """Return the quotas as Mesos' QuotaStatus message."""
     infos = []
     configs = []
     for role, quota in sorted(state.quotas.items()):

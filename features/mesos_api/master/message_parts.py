@@ -25,7 +25,7 @@ def json_list(items: Iterable[bytes]) -> Raw:
 
 
 class PartWriter:
-    """Writes messages of one media type."""
+    """An encoder that assembles Mesos' messages from parts that are already encoded, as JSON or as protobuf."""
 
     def __init__(self, media_type: str) -> None:
         self.media_type = media_type

@@ -42,9 +42,11 @@ from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 
 MEASURED = ("cpus", "mem", "disk", "gpus")
+"""The resources that have metrics of their own."""
 ENDS = ("dropped", "error", "failed", "finished", "gone", "gone_by_operator", "killed", "lost")
 """Mesos' names of terminal states. `lost` stays 0, because this cluster uses the more specific states."""
 GOING_ON = ("killing", "running", "staging", "starting", "unreachable")
+"""Mesos' names of the states of tasks that have not ended."""
 MAX_FRAMEWORKS_BYTES = 64 << 20
 """Limit on the estimated size of all frameworks' metrics, enough for about 13,000. Later frameworks have none."""
 SUFFIX_BYTES = 40
@@ -264,6 +266,7 @@ FAMILIES = (
     ),
     Family("allocation_runs", "counter", "Runs of the allocator.", "allocator/mesos/allocation_runs"),
 )
+"""The master's Prometheus families that are made from Mesos' metrics."""
 
 
 # -- the cluster's own series ------------------------------------------------------------------------------------------
@@ -273,12 +276,17 @@ MAX_ROLES = 1_000
 OTHER_ROLES = "/other"
 """The label of all further roles. No role can have this name."""
 AGENT_STATES = ("ready", "not-ready", "cordoned", "disconnected", "recovering", "unreachable", "gone")
+"""The states by which the Prometheus series count agents."""
 COMMON_ENDS = (TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED)
-"""Their counters begin at 0 with a role's first task, because `rate()` misses a counter's first value."""
+"""The terminal states whose counters begin at 0 with a role's first task, because `rate()` misses a counter's first
+value.
+"""
 
 
 class ClusterSeries:
-    """Counts the mirror's events. The counters continue when the mirror is rebuilt, so no task is counted twice."""
+    """The cluster's Prometheus series, with counters that are fed by the mirror's events. The counters continue when
+    the mirror is rebuilt, so no task is counted twice.
+    """
 
     def __init__(self) -> None:
         self._ended: dict[str, Counter[str]] = {}

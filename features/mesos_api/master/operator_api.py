@@ -41,7 +41,7 @@ Do = Callable[[Context, HttpRequest, Json], None]
 
 
 class OperatorApi:
-    """Handles the calls of the operator API."""
+    """The handler of the calls of Mesos' v1 operator API on a master."""
 
     def __init__(self, facts: Facts, change_requests: ChangeRequests, streams: EventStreams) -> None:
         self._facts = facts

@@ -73,7 +73,7 @@ def agent_info(row: AgentRow) -> Json:
 
 
 def agent_message(agent: MirroredAgent) -> Json:
-    """A GetAgents.Agent."""
+    """Return an agent as the operator API's GetAgents.Agent message."""
     row = agent.row
     return {
         "agent_info": agent_info(row),
@@ -156,7 +156,7 @@ def offer_message(offer: OfferRow, agent: AgentRow, framework: MirroredFramework
 
 
 def executor_message(row: ExecutorRow) -> Json:
-    """A GetExecutors.Executor."""
+    """Return an executor as the operator API's GetExecutors.Executor message."""
     info: Json = {
         "type": "CUSTOM",
         "executor_id": {"value": row.executor_id},
@@ -215,13 +215,15 @@ def status_message(row: TaskRow, agent_address: str, transition: Transition) -> 
 # -- responses to read calls -------------------------------------------------------------------------------------------
 
 GETS = "master.Response.Get"
+"""The prefix of the names of the message types that answer GET calls."""
 STATE_PARTS = ("GET_AGENTS", "GET_TASKS", "GET_FRAMEWORKS", "GET_EXECUTORS")
+"""The calls whose answers make up the answer to GET_STATE."""
 MAX_KEPT_BYTES = 24 << 20
 """Size of the cache of encoded tasks, about 1 kB each, for each media type."""
 
 
 class OperatorReads:
-    """Encodes the responses to read calls in one media type."""
+    """An encoder of the operator API's responses to read calls, as JSON or as protobuf."""
 
     def __init__(self, mirror: Mirror, writer: PartWriter) -> None:
         self._mirror = mirror
@@ -247,11 +249,11 @@ class OperatorReads:
         return self.writer.joined(f"{GETS}State", {name.lower(): self.calls[name](reader) for name in STATE_PARTS})
 
     def roles(self) -> bytes:
-        """A GetRoles."""
+        """Encode the GetRoles message."""
         return self.writer.write(f"{GETS}Roles", roles_message(self._mirror.state))
 
     def agents(self) -> bytes:
-        """A GetAgents."""
+        """Encode the GetAgents message."""
         agents = self._mirror.state.agents.values()
         recovered = (agent_info(agent.row) for agent in agents if agent.row.state == RECOVERING)
         parts = {
@@ -268,7 +270,7 @@ class OperatorReads:
         return made
 
     def tasks(self) -> bytes:
-        """A GetTasks."""
+        """Encode the GetTasks message."""
         state = self._mirror.state
         self._tasks.keep(state.tasks)
 
@@ -280,7 +282,7 @@ class OperatorReads:
         return self.writer.joined(f"{GETS}Tasks", parts)
 
     def frameworks(self) -> bytes:
-        """A GetFrameworks."""
+        """Encode the GetFrameworks message."""
         state = self._mirror.state
         parts: dict[str, list[bytes]] = {"frameworks": [], "completed_frameworks": []}
         for framework in state.frameworks.values():
@@ -289,7 +291,7 @@ class OperatorReads:
         return self.writer.joined(f"{GETS}Frameworks", parts)
 
     def executors(self, reader: Principal) -> bytes:
-        """A GetExecutors."""
+        """Encode the GetExecutors message, as `reader` may see it."""
         rows = (row for framework in self._mirror.state.frameworks.values() for row in executors_for(framework, reader))
         written = (self.writer.write(f"{GETS}Executors.Executor", executor_message(row)) for row in rows)
         return self.writer.joined(f"{GETS}Executors", {"executors": written})
@@ -318,7 +320,7 @@ def held_by_role(state: MirroredState) -> dict[Role, tuple[Resources, Resources]
 
 
 def roles_message(state: MirroredState) -> Json:
-    """A GetRoles."""
+    """Return the roles as the operator API's GetRoles message."""
     held = held_by_role(state)
     found = []
     for role, frameworks in roles_of(state).items():
@@ -333,5 +335,5 @@ def weight_of(state: MirroredState, role: Role) -> float:
 
 
 def weights_message(state: MirroredState) -> Json:
-    """A GetWeights."""
+    """Return the roles' weights as the operator API's GetWeights message."""
     return present(weight_infos=[{"role": role, "weight": milli / MILLI} for role, milli in state.weights.items()])

@@ -1,4 +1,4 @@
-"""What masters and agents both serve: health, version, flags, metrics and the logging level."""
+"""The HTTP endpoints that masters and agents both serve: health, version, flags, metrics and the logging level."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ CALLBACK = re.compile(r"[\w.$\[\]]{0,100}")
 """Valid JSONP callbacks: a function name only, so that no code can be injected."""
 NO_CALLBACK = "'jsonp' is not the name of a function"
 JSONP = "text/javascript"
+"""The media type of a JSONP response."""
 OPEN_METRICS = "application/openmetrics-text"
+"""The media type of OpenMetrics."""
 
 Measure = Callable[[Context, int, Callable[[Context, Metrics], None]], None]
 """`(ctx, exchange, then)`: calls `then` with the current metrics."""
@@ -63,7 +65,9 @@ def reply_to(request: HttpRequest, response: str, kind: str) -> Reply:
 
 
 class ProcessEndpoints:
-    """`prefix` is `master` or `slave`, as in the names of the metrics; `families` are those for Prometheus."""
+    """The handlers of the HTTP endpoints for a master's or agent's health, version, flags, metrics and logging level.
+    `prefix` is `master` or `slave`, as in the names of the metrics; `families` are those for Prometheus.
+    """
 
     def __init__(
         self, flags: Callable[[HttpRequest], dict[str, str]], measure: Measure, prefix: str, families: Sequence[Family]
@@ -143,11 +147,13 @@ def _pairs(values: Mapping[str, object]) -> list[Json]:
 # -- the logging level: above 0, every request is logged ---------------------------------------------------------------
 
 UNITS_US = {"ns": 1e-3, "us": 1, "ms": 1e3, "secs": 1e6, "mins": 60e6, "hrs": 3600e6, "days": 864e8, "weeks": 6048e8}
+"""The microseconds in each of Mesos' units of time."""
 DURATION = re.compile(rf"(\d+(?:\.\d+)?)({'|'.join(UNITS_US)})")
+"""The pattern of a duration as Mesos writes it, such as `15mins`."""
 
 
 class Verbosity:
-    """The level of one gateway or agent."""
+    """The logging level of one gateway or agent, which an operator can raise for a limited time."""
 
     def __init__(self) -> None:
         self.level = 0

@@ -1,4 +1,6 @@
-"""The answer to `/metrics`, which prometheus_client formats. It is loaded at the first scrape."""
+"""The Prometheus endpoint `/metrics`, whose answer prometheus_client formats. That library is loaded at the first
+scrape.
+"""
 
 from __future__ import annotations
 

@@ -21,17 +21,21 @@ from mesos_actor.protocol.senders import Sender
 MAX_SUBSCRIPTIONS = 4_096
 """Limit on one principal's subscriptions, including those that the leader has not accepted yet."""
 MAX_SUBSCRIBED_BYTES = 32 << 20
-"""Limit on the memory of their SUBSCRIBE and latest UPDATE_FRAMEWORK calls together."""
+"""Limit on the total memory of one principal's SUBSCRIBE and latest UPDATE_FRAMEWORK calls."""
 MAX_BACKLOG_BYTES = 20 << 20
 """Limit on one principal's unprocessed calls: the largest call fits, and the link's queue holds three times as much."""
 CALL_COST_BYTES = 1 << 10
-"""Added to the size of each call, which limits their number too."""
+"""The overhead that is added to the size of each call, which limits their number too."""
 PROBE_ABOVE_BYTES = 1 << 20
+"""The size of a principal's unprocessed calls above which the gateway probes whether the leader has processed them."""
 PROBE_TIMEOUT_US = SECOND_US
+"""The time after which an unanswered probe may be repeated."""
 
 
 class Admission:
-    """A part of the gateway. `leader` returns the leader's address, or an empty one."""
+    """The part of the gateway that limits each principal's framework subscriptions and unprocessed scheduler calls.
+    `leader` returns the leader's address, or an empty one.
+    """
 
     def __init__(self, leader: Callable[[], Address]) -> None:
         self._leader = leader

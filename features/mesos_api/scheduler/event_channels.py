@@ -23,7 +23,9 @@ AWAY = "slave(1)@0.0.0.0:1"
 
 
 class EventStream:
-    """The streamed response to SUBSCRIBE. `kind` is the media type of its events."""
+    """The stream of events to an HTTP framework: the response to its SUBSCRIBE. `kind` is the media type of
+    its events.
+    """
 
     def __init__(self, exchange: int, kind: str, stream_id: str) -> None:
         self._exchange = exchange
@@ -41,7 +43,9 @@ class EventStream:
 
 
 class DriverMessages:
-    """Messages to the native driver `peer`, `<name>@<ip>:<port>`, from `here`, `master@<ip>:<port>`."""
+    """The channel of events to a native scheduler driver: messages to `peer`, `<name>@<ip>:<port>`, from `here`,
+    `master@<ip>:<port>`.
+    """
 
     def __init__(self, peer: str, here: str) -> None:
         self._peer = peer

@@ -114,13 +114,17 @@ RECONCILE_US = 5 * SECOND_US
 REFUSALS = {"unauthorized": "Changing framework's principal is not allowed.", "removed": "Framework has been removed"}
 """Mesos' texts for the leader's refusals. Clients compare them to decide whether to drop their stored id."""
 OFFERS_TIMER = "offers"
+"""The name of the timer that continues to check offers against the framework's constraints."""
 PAUSE_US = 5_000
 """Pause after MAX_CONSTRAINTS evaluations, in which the gateway serves its other clients."""
 GATEWAY = local("gateway")
+"""The address of the gateway's actor."""
 
 
 class HttpFramework(Actor):
-    """Subscribes with the leader among `masters` on behalf of one client, and relays calls and events."""
+    """A proxy actor for one Mesos framework: it subscribes with the leader among `masters` on the client's behalf, and
+    relays calls and events.
+    """
 
     def __init__(self, request: SubscribeRequest, masters: Sequence[Address]) -> None:
         self.request = request
@@ -479,7 +483,7 @@ class HttpFramework(Actor):
 
     @handles(TasksFetching, sender=Sender.ANYBODY)
     def on_tasks_fetching(self, ctx: Context, sender: Address, message: TasksFetching) -> None:
-        """Mesos has no event for the progress of a fetch."""
+        """Ignore the progress of a fetch, for which Mesos has no event."""
 
     @handles(AgentLost, sender=Sender.ANYBODY)
     def on_agent_lost(self, ctx: Context, sender: Address, message: AgentLost) -> None:
@@ -502,6 +506,7 @@ class HttpFramework(Actor):
 # have no uuid, and a command task begins with TASK_STARTING.
 
 REPEAT_TIMER = "repeat"
+"""The name of the timer that repeats unacknowledged status updates."""
 REPEAT_US = 10 * SECOND_US
 """Interval between repeats of an unacknowledged update (Mesos: STATUS_UPDATE_RETRY_INTERVAL_MIN)."""
 STARTING = "-starting"
@@ -509,7 +514,9 @@ STARTING = "-starting"
 
 
 class UpdateQueue:
-    """Orders and repeats updates. `is_known` is that of the SubscribeRequest."""
+    """The queue of one framework's status updates, which delivers each task's in order and repeats them until they are
+    acknowledged. `is_known` is that of the SubscribeRequest.
+    """
 
     def __init__(self, proxy: HttpFramework, is_known: bool) -> None:
         self._proxy = proxy
@@ -613,13 +620,15 @@ class UpdateQueue:
 # -- the client's calls ------------------------------------------------------------------------------------------------
 
 MAX_GROUPS = MAX_FEW - 1
-"""Each group is one operation of an Accept, and the other tasks are one more."""
+"""The most task groups in one ACCEPT. Each group is one operation of an Accept, and the other tasks are one more."""
 MAX_ERROR_CHARS = 500
-"""An error's text can quote the call, and is sent for each of its tasks or operations."""
+"""Limit on the text of an error, which can quote the call, and is sent for each of its tasks or operations."""
 
 
 class CallTranslator:
-    """Translates calls into messages to the leader. Call types without a method are only logged."""
+    """A translator of Mesos' scheduler calls into messages to the leader. Call types without a method are
+    only logged.
+    """
 
     def __init__(self, proxy: HttpFramework) -> None:
         self.proxy = proxy

@@ -19,11 +19,13 @@ from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 MAX_TASKS = MAX_MANY
 """Limit on tracked tasks: as many as one Reconcile holds. Further tasks are left to the client's own reconciliation."""
 SWEEPS_PER_FULL = 40
-"""Every so many sweeps, all tasks are reconciled: ten minutes at one sweep for each heartbeat."""
+"""The number of sweeps between two reconciliations of all tasks: ten minutes at one sweep for each heartbeat."""
 
 
 class LiveTasks:
-    """Tracks each task from its launch or first update to its terminal update."""
+    """The gateway's table of one framework's unfinished tasks, from the launch or first update of each to its terminal
+    update.
+    """
 
     def __init__(self) -> None:
         self._tasks: dict[TaskId, tuple[AgentId, TaskState]] = {}

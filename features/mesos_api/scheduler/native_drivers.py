@@ -27,6 +27,7 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.network import MAX_PORT
 
 CALL = "mesos.scheduler.Call"
+"""The message type in which a native driver sends its calls."""
 MAILBOX = "native-framework-"
 """Prefix of the name of a driver's actor; the exchange of its first request follows."""
 PEER = re.compile(r"scheduler[\w()-]{0,100}@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5})", re.ASCII)
@@ -34,7 +35,9 @@ PEER = re.compile(r"scheduler[\w()-]{0,100}@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5
 
 
 class NativeDrivers:
-    """Routes the calls of native drivers to their actors. `master` is as in SchedulerApi."""
+    """The part of the gateway that routes the calls of Mesos' native scheduler drivers to their proxy actors. `master`
+    is as in SchedulerApi.
+    """
 
     def __init__(self, masters: Sequence[Address], master: Callable[[str], Json], admission: Admission) -> None:
         self._admission = admission

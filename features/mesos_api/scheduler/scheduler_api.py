@@ -37,13 +37,15 @@ from mesos_actor.protocol.senders import Sender
 MAX_REMOVED = 1_000
 """Limit on remembered ids of disconnected frameworks; the oldest is forgotten."""
 UUID_BYTES = 16
+"""The length of the UUID in an acknowledgement."""
 UUID_VERSIONS = range(1, 6)
+"""The versions that the UUID in an acknowledgement may have."""
 MAILBOX = "http-framework-"
 """Prefix of the name of a subscription's actor; its exchange follows."""
 
 
 class Open(NamedTuple):
-    """A framework that is subscribed here."""
+    """The gateway's record of a framework that is subscribed through it."""
 
     mailbox: Address
     exchange: int
@@ -54,7 +56,9 @@ class Open(NamedTuple):
 
 
 class SchedulerApi:
-    """Validates and routes scheduler calls. `master` returns the mesos.v1.MasterInfo for a local `host:port`."""
+    """The handler of Mesos' v1 scheduler API, which validates each call and routes it to its framework's actor.
+    `master` returns the mesos.v1.MasterInfo for a local `host:port`.
+    """
 
     def __init__(self, masters: Sequence[Address], master: Callable[[str], Json], admission: Admission) -> None:
         self._admission = admission

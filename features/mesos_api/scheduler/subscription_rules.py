@@ -120,8 +120,9 @@ def update_error(before: Json, owner: Principal, framework_id: str, update: Json
 # Mesos include/mesos/v1/scheduler/scheduler.proto, `OfferConstraints`.
 
 MAX_CONSTRAINTS = 2_000
+"""Limit on one framework's offer constraints."""
 MAX_PATTERNS = 100
-"""Limits on one framework's constraints, and on the distinct regular expressions among them."""
+"""Limit on the distinct regular expressions among one framework's offer constraints."""
 EXCLUDED = "the agent does not meet the framework's offer constraints"
 
 
@@ -168,7 +169,9 @@ class _Constraint:
 
 
 class OfferConstraints:
-    """The constraints in the `payload` of a SUBSCRIBE or UPDATE_FRAMEWORK call. Raises InvalidInput."""
+    """A framework's filter on the attributes of offered agents, from the `payload` of a SUBSCRIBE or UPDATE_FRAMEWORK
+    call. Raises InvalidInput.
+    """
 
     def __init__(self, payload: Json, roles: Collection[str]) -> None:
         self.count = 0

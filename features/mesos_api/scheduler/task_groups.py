@@ -1,4 +1,6 @@
-"""LAUNCH_GROUP as command tasks that share `Task.group`. The agent does the work of Mesos' default executor."""
+"""Translates Mesos' LAUNCH_GROUP operation into command tasks that share `Task.group`. The agent does the work of
+Mesos' default executor.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a framework says about the size of its tasks: its `offer_filters`, and its latest REQUEST.
+"""The sizes of tasks that a Mesos framework declares: in its `offer_filters`, and in its latest REQUEST.
 
 The gateway passes these sizes on with each decline, so every leader learns them when it needs them, and gathers such
 capacity. Source: Mesos include/mesos/v1/mesos.proto, `OfferFilters` and `Request`.
@@ -18,7 +18,9 @@ TOO_SMALL = "the offer is below the framework's offer_filters"
 
 
 class OfferFilters:
-    """The `offer_filters` of a FrameworkInfo with these roles. Raises InvalidInput."""
+    """The minimum sizes of the offers that a framework with these roles wants, from `offer_filters` in its
+    FrameworkInfo. Raises InvalidInput.
+    """
 
     def __init__(self, info: Json, roles: Sequence[str]) -> None:
         self._sole_role = roles[0] if len(roles) == 1 else ""

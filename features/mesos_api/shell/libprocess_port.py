@@ -19,20 +19,26 @@ from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 
 GATEWAY = local("gateway")
+"""The address of the gateway's actor, which by default receives each PeerGone."""
 CONNECT_TIMEOUT_S = 10.0
+"""The timeout for connecting to a native driver."""
 MAX_WAITING_BYTES = 16 << 20
+"""Limit on the unsent bytes of one peer. Above it, the peer is disconnected."""
 MAX_TOTAL_BYTES = 80 << 20
 """Limit on the unsent bytes of all peers. Above it, those that have been behind longest are disconnected."""
 MAX_RESPONSE_BYTES = 4 << 10
-"""A peer that sends more than this for each request is disconnected: nothing else limits the time for reading it."""
+"""Limit on what a peer may send for each request. Above it the peer is disconnected: nothing else limits the time for
+reading it.
+"""
 MAX_CLOSING = 256
 """Limit on connections that are sending their final messages; the oldest is aborted."""
 _NO_LINGER = struct.pack("ii", 1, 0)
 ACCEPTS: Mapping[type[Message], Sender] = {PeerMessage: Sender.PORT, ClosePeer: Sender.PORT}
+"""The messages that the libprocess port takes, and who may send them."""
 
 
 class Peer(asyncio.Protocol):
-    """The connection to one peer. Buffers messages until it is established."""
+    """The outgoing connection to one native Mesos driver. Buffers messages until it is established."""
 
     def __init__(self, port: LibprocessPort, name: str) -> None:
         self._port = port
@@ -115,8 +121,10 @@ async def _connect(address: str, port: int, mark: int) -> socket.socket:
 
 
 class LibprocessPort(BasePort):
-    """Delivers each PeerMessage, connecting to the peer first if necessary. `actor` receives each PeerGone. `mark_of`
-    is `DriverMarks.of`; an agent needs none, because it reaches its executors without a published port."""
+    """The port that delivers each PeerMessage to a native Mesos driver, connecting to it first if necessary. `actor`
+    receives each PeerGone. `mark_of` is `DriverMarks.of`; an agent needs none, because it reaches its executors without
+    a published port.
+    """
 
     def __init__(self, actor: Address = GATEWAY, mark_of: Callable[[str], int] = lambda _: UNKNOWN) -> None:
         self.mark_of = mark_of

@@ -40,14 +40,20 @@ from mesos_actor.protocol.validation.network import MAX_PORT
 from mesos_actor.transport.security import ANONYMOUS
 
 PREFIX = "/master/mesos.internal.Authenticat"
+"""The start of the paths of a driver's authentication messages."""
 MECHANISM = "CRAM-MD5"
+"""The only SASL mechanism that the gateway offers."""
 MAX_MESSAGE_BYTES = 1 << 10
+"""The most bytes that are read of an authentication message."""
 MAX_DRIVERS = 64
 """Limit on the drivers of one connection. The one that has been silent longest is disconnected."""
 MAX_ATTEMPTS = 100
-"""Attempts from one IP address between two reviews (REVIEW_S). Each makes the gateway connect to the driver. Above it,
-each connection still has one, because other teams' tasks share a driver's address and can claim its name."""
+"""Limit on the attempts to authenticate from one IP address between two reviews (REVIEW_S). Each makes the gateway
+connect to the driver. Above it, each connection still has one, because other teams' tasks share a driver's address and
+can claim its name.
+"""
 PEER = re.compile(r"crammd5[-_]authenticatee\([0-9]{1,10}\)@([0-9a-fA-F.:\[\]]{2,45}):([0-9]{1,5})")
+"""The pattern of the pid from which a driver authenticates."""
 
 
 class _Attempt(msgspec.Struct):

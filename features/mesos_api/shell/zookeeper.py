@@ -27,9 +27,11 @@ from mesos_actor.runtime.logs import Log
 TIMEOUT_S = 10.0
 """Timeout of the session (Mesos: --zk_session_timeout) and of each request."""
 CHECK_INTERVAL_S = 1.0
+"""The interval at which a gateway checks its node in ZooKeeper."""
 WITHDRAW_AFTER_S = 30.0
 """A gateway that has reached no leader for this long deletes its node, so that clients move to another gateway."""
 PREFIX = "json.info_"
+"""The prefix of the names of the nodes in which Mesos clients find a master."""
 UNPROTECTED = (
     "announced, but any team's task that reaches ZooKeeper can redirect the clients, because others may write this "
     "path; announce a new path with zk://USER:PASSWORD@"
@@ -37,8 +39,9 @@ UNPROTECTED = (
 
 
 class Announcement:
-    """One ephemeral node below `path`, kept through the kazoo `client`. `credentials` is the `USER:PASSWORD` with which
-    that client authenticates, or empty."""
+    """A gateway's entry in ZooKeeper: one ephemeral node below `path`, maintained through the kazoo `client`.
+    `credentials` is the `USER:PASSWORD` with which that client authenticates, or empty.
+    """
 
     def __init__(self, client: Any, path: str, credentials: str = "") -> None:
         self._client = client

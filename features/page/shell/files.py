@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 STATIC = Path(__file__).with_name("static")
+"""The directory of the web page's files."""
 
 
 def page_files() -> dict[str, bytes]:

@@ -25,8 +25,11 @@ from mesos_actor.transport.transport import Deliver, LinkLost
 from mesos_actor.transport.zmq import ZmqTransport
 
 LOOPBACK = "127.0.0.1"
+"""The only address on which `mesos-actor page` listens."""
 TOKEN_BYTES = 24
+"""The number of random bytes in the token of the page's address."""
 POLL_S = 0.02
+"""The interval at which the starting server checks whether the leader has answered."""
 
 
 async def serve(

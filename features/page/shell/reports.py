@@ -45,12 +45,17 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 ACCEPTS: dict[type[Message], Sender] = {ReadReport: Sender.PORT}
+"""The messages that the port takes, and who may send them."""
 THREADS = 4
+"""The number of threads that read reports."""
 MAX_OPEN = 64
+"""Limit on the reports that are being read or wait for that."""
 MAX_OPEN_PER_VIEWER = 2
+"""Limit on one viewer's reports that are being read or wait for that."""
 TIMEOUT_S = 25.0
+"""The time limit for reading one report."""
 MAX_TASKS = 1_000
-"""The newest tasks of each attempt, among which those with a drawn curve are chosen."""
+"""The number of newest tasks of each attempt among which those with a drawn curve are chosen."""
 BUSY = "Many reports are being read; this one will follow."
 
 
@@ -84,7 +89,7 @@ class _ViewersClient(Client):
 
 
 class ReportPort:
-    """Answers ReadReport. `mirror` has the access table."""
+    """The port that answers each ReadReport with a job's report for the web page. `mirror` has the access table."""
 
     _outlet: Outlet
     _key_ring: KeyRing | None

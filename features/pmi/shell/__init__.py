@@ -1,1 +1,1 @@
-"""The sockets, threads and processes of PMI."""
+"""The sockets, threads and processes that serve PMI, the interface through which MPI ranks find each other."""

@@ -19,7 +19,9 @@ _PMIX_PATIENCE_S = 600
 
 
 class Endpoints:
-    """Create this before the ranks start, and then call `serve` in a thread or process of its own. Raises OSError."""
+    """The sockets at which one node's MPI ranks reach their PMI server. Create this before the ranks start, and then
+    call `serve` in a thread or process of its own. Raises OSError.
+    """
 
     def __init__(self, world: World, node: int) -> None:
         self.world = world

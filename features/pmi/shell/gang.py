@@ -23,8 +23,11 @@ from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 from mesos_actor.protocol import environment
 
 TERM_AFTER_S = 5
-"""After an abort. Usually the gang is stopped before, and so its report names the rank that has failed first."""
+"""The delay from an abort to the SIGTERM for the rank's command. Usually the gang is stopped before, and so its report
+names the rank that has failed first.
+"""
 KILL_AFTER_S = 30
+"""The further delay from that SIGTERM after an abort to SIGKILL."""
 
 
 def read_world(env: Mapping[str, str]) -> World:

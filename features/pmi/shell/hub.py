@@ -1,4 +1,4 @@
-"""The hub of a world: it admits the nodes, and runs the coordinator on their messages."""
+"""The hub of an MPI world: the server that admits the nodes, and runs the coordinator on their messages."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesos_actor.features.pmi.shell.link import Link
 from mesos_actor.features.pmi.world import World
 
 MAX_UNAUTHENTICATED = 64
-"""Connections in their handshake, beside one for each node. A further one displaces the oldest."""
+"""Limit on the connections in their handshake, beside one for each node. A further one displaces the oldest."""
 
 
 def open_listener(port: int = 0) -> socket.socket:
@@ -23,7 +23,9 @@ def open_listener(port: int = 0) -> socket.socket:
 
 
 class Hub:
-    """Lives as long as its event loop. `on_abort` is called at most once."""
+    """The central server of an MPI world, to which all its nodes connect. It lives as long as its event loop.
+    `on_abort` is called at most once.
+    """
 
     def __init__(self, world: World, on_abort: Callable[[Abort], None]) -> None:
         self._world = world

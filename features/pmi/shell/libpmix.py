@@ -21,7 +21,9 @@ from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import MesosActorError
 
 PROTOCOL = "PMIx"
+"""The name that marks a fence of PMIx."""
 LIBRARY = "libpmix.so.2"
+"""The file name of the PMIx library."""
 
 # Statuses.
 _SUCCESS = 0
@@ -42,7 +44,7 @@ _MODULE_SLOTS = 64
 
 
 class PmixError(MesosActorError):
-    """The library is missing, or refuses a call."""
+    """The error for a PMIx library that is missing, or refuses a call."""
 
 
 class _Process(ctypes.Structure):
@@ -67,7 +69,9 @@ _Done = CFUNCTYPE(None, c_int, c_void_p)
 _OnAbort = CFUNCTYPE(c_int, POINTER(_Process), c_void_p, c_int, c_char_p, c_void_p, c_size_t, _Done, c_void_p)
 
 _SERVERS: list[PmixServer] = []
-"""The library's thread may call back until the process ends, so a server must never be freed."""
+"""All servers that this process has created. The library's thread may call back until the process ends, so a server
+must never be freed.
+"""
 
 
 def _text(key: str, value: str) -> _Info:
@@ -113,7 +117,7 @@ def _load_library(env: Mapping[str, str], host: str) -> ctypes.CDLL:
 
 
 class PmixServer:
-    """The library's server, listening on `port` of the loopback interface. A process can have only one.
+    """A wrapper of libpmix's PMIx server, listening on `port` of the loopback interface. A process can have only one.
 
     `send` is called in the library's thread. Raises PmixError.
     """

@@ -1,4 +1,4 @@
-"""An authenticated, encrypted connection between a node and the hub.
+"""An authenticated, encrypted connection between a node of an MPI world and its hub.
 
 Each side sends a random challenge. The key of each direction is a keyed hash of both challenges, and the frames are
 secret boxes whose nonce is their number. So no frame can be replayed, reflected or reordered. The first frame names the
@@ -21,14 +21,20 @@ from nacl.secret import SecretBox
 from mesos_actor.features.pmi.coordinator import Message
 
 CHALLENGE_BYTES = 32
+"""The length of each side's random challenge."""
 MAX_GREETING_BYTES = 64
+"""Limit on the first frame, which names the node."""
 MAX_FRAME_BYTES = 1 << 30
+"""Limit on a frame after the handshake."""
 HANDSHAKE_S = 60
+"""The timeout of the handshake."""
 _DECODER: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 class Link:
-    """Begins with `greet` or `admit`. Whatever reads raises OSError if the peer is gone or has another key."""
+    """One end of the encrypted connection between a node of an MPI world and its hub. Begin with `greet` or `admit`.
+    Each method that reads raises OSError if the peer is gone or has another key.
+    """
 
     _sending: SecretBox
     _receiving: SecretBox

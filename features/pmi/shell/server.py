@@ -22,14 +22,17 @@ from mesos_actor.features.pmi.shell.link import HANDSHAKE_S, Link
 from mesos_actor.features.pmi.world import World
 
 JOIN_WITHIN_S = 600
-"""The hub of a gang opens only when its last rank calls MPI_Init."""
+"""How long a node tries to connect to the hub. The hub of a gang opens only when its last rank calls MPI_Init."""
 MAX_PAUSE_S = 1.0
+"""The longest pause of the exponential back-off between attempts to connect to the hub."""
 LEAVE_WITHIN_S = 10
+"""How long a node that ends waits for the hub to close the link."""
 CHUNK_BYTES = 64 << 10
+"""The size of one read of a relayed PMIx connection."""
 
 
 class NodeServer:
-    """See `Endpoints.serve`."""
+    """The server of PMI-1 and PMIx for the MPI ranks of one node; see `Endpoints.serve`."""
 
     def __init__(
         self, world: World, node: int, env: Mapping[str, str], on_abort: Callable[[int, str], None], *, has_hub: bool
@@ -154,7 +157,7 @@ class NodeServer:
         self._check_hub_is_not_missed()
 
     async def _join(self) -> Link:
-        """Raises OSError with a text for the user."""
+        """Connect to the hub. Raises OSError with a text for the user."""
         world = self._world
         if len(world.hosts) > 1 and not world.hub_port:
             raise OSError("the ranks of an MPI program need a port each to find each other; set ports = 1")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 NULL = "(null)"
+"""Slurm's text for a field that has no value."""
 
 
 class Constant(NamedTuple):
@@ -66,6 +67,7 @@ SQUEUE_CONSTANTS = (
     Constant("U", "UserID", "UID", "N/A"),
     Constant("", "Wait4Switch", "WAIT4SWITCH", "0:00"),
 )
+"""The columns of `squeue` that have the same text for every job."""
 STEP_CONSTANTS = (
     Constant("", "Container", "CONTAINER", NULL),
     Constant("", "CPUFreq", "CPU_FREQ", "N/A"),
@@ -79,6 +81,7 @@ STEP_CONSTANTS = (
     Constant("", "tres-per-task", "TRES_PER_TASK", "N/A"),
     Constant("U", "UserID", "UID", "N/A"),
 )
+"""The columns of `squeue --steps` that have the same text for every step."""
 SINFO_CONSTANTS = (
     Constant("S", "AllocNodes", "ALLOCNODES", "all"),
     Constant("V", "Cluster", "CLUSTER", "N/A"),
@@ -99,6 +102,7 @@ SINFO_CONSTANTS = (
     Constant("U", "UserLong", "USER", "Unknown"),
     Constant("w", "Weight", "WEIGHT", "1"),
 )
+"""The columns of `sinfo` that have the same text for every node."""
 SACCT_EMPTY = {
     "AdminComment": 15,
     "AssocID": 7,
@@ -159,5 +163,6 @@ SACCT_EMPTY = {
     "UID": 6,
     "WCKeyID": 10,
 }
-"""Each with its width."""
+"""The fields of `sacct` that are always empty, each with its width."""
 SSHARE_EMPTY = {"GrpTRESMins": 30, "GrpTRESRaw": 30, "ID": 6, "Partition": 12, "TRESRunMins": 30}
+"""The fields of `sshare` that are always empty, each with its width."""

@@ -39,7 +39,7 @@ JOB_ROWS = (
     refused("gid= uid=", "submit with that user's key"),
     refused("context= mcs-label= reboot", "use --exclusive to have nodes to yourself"),
 )
-"""What the three commands share."""
+"""The options that `sbatch`, `srun` and `salloc` share."""
 _TASKS = done("error|e= export= input|i= open-mode= output|o= propagate? test-only")
 _ALL_NODES = harmless("wait-all-nodes=", "a job gets all of its nodes at once")
 _USER_ENV = harmless("get-user-env?", "a job has its user's basic variables; `#!/bin/bash -l` adds the profile's")
@@ -68,6 +68,7 @@ SBATCH = Table(
         SBATCH_INPUT SBATCH_JOB_NAME SBATCH_NO_REQUEUE SBATCH_OPEN_MODE SBATCH_OUTPUT SBATCH_REQUEUE SBATCH_WAIT
         SBATCH_WAIT_ALL_NODES""",
 )
+"""The options and variables of `sbatch`."""
 
 SRUN = Table(
     *JOB_ROWS,
@@ -98,6 +99,7 @@ SRUN = Table(
         SLURM_THREADS SLURM_UNBUFFEREDIO:unbuffered SLURM_WAIT SLURM_WORKING_DIR:chdir SLURMD_DEBUG:slurmd-debug
         SRUN_CONTAINER SRUN_CPUS_PER_TASK SRUN_EXPORT_ENV:export""",
 )
+"""The options and variables of `srun`."""
 
 SALLOC = Table(
     *JOB_ROWS,
@@ -109,3 +111,4 @@ SALLOC = Table(
     variables=f"""SLURM_CLUSTERS SLURM_HINT {_job_variables("SALLOC")} SALLOC_BELL SALLOC_CONTAINER SALLOC_IMMEDIATE
         SALLOC_KILL_CMD:kill-command SALLOC_NO_BELL SALLOC_WAIT_ALL_NODES""",
 )
+"""The options and variables of `salloc`."""

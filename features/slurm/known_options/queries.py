@@ -1,4 +1,4 @@
-"""The options of the commands that list or change what exists."""
+"""The options of the Slurm commands that list or change existing jobs, nodes and accounts."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ SQUEUE = Table(
         SQUEUE_FORMAT2:Format SQUEUE_LICENSES SQUEUE_LOCAL SQUEUE_NAMES:name SQUEUE_PARTITION SQUEUE_PRIORITY SQUEUE_QOS
         SQUEUE_SIBLING SQUEUE_SORT SQUEUE_STATES SQUEUE_USERS""",
 )
+"""The options of `squeue`."""
 
 SACCT = Table(
     done(
@@ -46,6 +47,7 @@ SACCT = Table(
     refused("truncate|T", "ask for Start and End, and cut them to the period"),
     variables="SACCT_FEDERATION SACCT_FORMAT SACCT_LOCAL",
 )
+"""The options of `sacct`."""
 
 SSTAT = Table(
     done(
@@ -54,6 +56,7 @@ SSTAT = Table(
     ),
     _VERBOSE,
 )
+"""The options of `sstat`."""
 
 SCANCEL = Table(
     done(
@@ -67,6 +70,7 @@ SCANCEL = Table(
     variables="""SCANCEL_ACCOUNT SCANCEL_BATCH SCANCEL_CTLD SCANCEL_FULL SCANCEL_HURRY SCANCEL_INTERACTIVE SCANCEL_NAME
         SCANCEL_PARTITION SCANCEL_QOS SCANCEL_STATE SCANCEL_USER SCANCEL_VERBOSE SCANCEL_WCKEY SLURM_CLUSTERS""",
 )
+"""The options of `scancel`."""
 
 SINFO = Table(
     done(
@@ -79,6 +83,7 @@ SINFO = Table(
     _JSON,
     variables="SINFO_ALL SINFO_FEDERATION SINFO_FORMAT SINFO_LOCAL SINFO_PARTITION SINFO_SORT SLURM_CLUSTERS",
 )
+"""The options of `sinfo`."""
 
 SSHARE = Table(
     done(
@@ -89,6 +94,7 @@ SSHARE = Table(
     harmless("partition|m", "shares are the same in all partitions"),
     _VERBOSE,
 )
+"""The options of `sshare`."""
 
 SPRIO = Table(
     done(
@@ -98,8 +104,10 @@ SPRIO = Table(
     _VERBOSE,
     variables="SLURM_CLUSTERS SPRIO_FEDERATION SPRIO_FORMAT SPRIO_LOCAL SPRIO_SIBLING",
 )
+"""The options of `sprio`."""
 
 SEFF = Table(done("help|h version|v"), harmless("debug|d", "`sacct` has the raw numbers"))
+"""The options of `seff`."""
 
 SCONTROL = Table(
     done("help|h oneliner|o quiet|Q usage version|V"),
@@ -110,6 +118,7 @@ SCONTROL = Table(
     refused("uid|u=", "use that user's key"),
     variables="SCONTROL_ALL SCONTROL_FEDERATION SCONTROL_FUTURE SCONTROL_LOCAL SCONTROL_SIBLING SLURM_CLUSTERS",
 )
+"""The options of `scontrol`."""
 
 SCONTROL_COMMANDS = Table(
     done("help hold,uhold ping release requeue requeuehold show top update version"),
@@ -129,6 +138,7 @@ SCONTROL_COMMANDS = Table(
         "it is about Slurm's own daemons; see `mesos-actor --help`",
     ),
 )
+"""The subcommands of `scontrol`."""
 
 SCONTROL_SUBJECTS = Table(
     done(
@@ -139,7 +149,7 @@ SCONTROL_SUBJECTS = Table(
     refused("assoc_mgr", "use `sshare` or `mesos-actor quota`"),
     refused("aliases bbstat daemons dwstat slurmd", "it is about Slurm's own daemons; use `sinfo` or `scontrol ping`"),
 )
-"""Of `scontrol show`."""
+"""The subjects of `scontrol show`."""
 
 SACCTMGR = Table(
     done("help|h noheader|n parsable|p parsable2|P usage version|V"),
@@ -148,3 +158,4 @@ SACCTMGR = Table(
     ),
     _VERBOSE,
 )
+"""The options of `sacctmgr`."""

@@ -1,4 +1,4 @@
-"""The variables that stand for no option: those that the commands read, and those that a job gets."""
+"""Slurm's environment variables that stand for no option: those that the commands read, and those that a job gets."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ INPUT = (
         "they tune Slurm's own messages",
     ),
 )
+"""The variables that the commands read, and that stand for no option."""
 
 _SET = done(
     """SLURMD_NODENAME SLURM_ARRAY_JOB_ID SLURM_ARRAY_TASK_COUNT SLURM_ARRAY_TASK_ID SLURM_ARRAY_TASK_MAX
@@ -49,7 +50,7 @@ OUTPUT = (
     harmless("SLURM_JOB_NODES", "Slurm does not set it either; use SLURM_JOB_NUM_NODES"),
     harmless("SLURM_TASK_PID", "use the shell's `$$`"),
 )
-"""The harmless ones are not set."""
+"""The variables that Slurm gives a job. Those in `harmless` rows are not set here."""
 _SET_NAMES = frozenset(_SET.words.split())
 
 

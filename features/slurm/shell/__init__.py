@@ -1,1 +1,3 @@
-"""Slurm's commands, one module each. `nodes` has the processes of a job, and `steps` how the commands reach those."""
+"""Slurm's commands, one module each. `nodes` has the processes of a job, and `steps` the commands' connections to
+those.
+"""

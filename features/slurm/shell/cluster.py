@@ -1,4 +1,4 @@
-"""What the commands ask of the cluster. They find it as `mesos-actor` does."""
+"""The queries and requests that Slurm's commands send to the cluster, which they find as `mesos-actor` does."""
 
 from __future__ import annotations
 
@@ -36,11 +36,12 @@ MIN_JOB_AGE_S = 300
 COMPLETING_AGE_S = 60
 """How far back to look for jobs that have ended, but whose tasks are still in their grace period."""
 TIMEOUT_S = 10.0
-"""Slurm's MessageTimeout."""
+"""How long a command waits for the masters' answer: Slurm's MessageTimeout."""
 INVALID_ID = "Invalid job id specified"
 INSECURE = "MESOS_ACTOR_INSECURE"
+"""The variable that switches encryption and authentication off."""
 MAX_QUERIED_IDS = 3_000
-"""A query's size is bounded, so from this many ids on it asks for all jobs."""
+"""The number of ids from which a command asks for all jobs instead, because a query's size is bounded."""
 _UNITS_S = {"": 1, "second": 1, "minute": 60, "hour": 3_600, "day": 86_400, "week": 604_800}
 
 
@@ -130,7 +131,7 @@ async def ask_time_limit_s(
 
 
 class Identity(NamedTuple):
-    """Who the caller is to the cluster."""
+    """The identity of a Slurm command's caller, as the cluster knows it, with the accounts that the caller may use."""
 
     principal: str
     accounts: list[str]

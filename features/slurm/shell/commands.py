@@ -1,4 +1,4 @@
-"""The files by which Slurm's commands are called."""
+"""Writes the executable wrapper scripts, such as `sbatch`, by which Slurm's commands are called."""
 
 from __future__ import annotations
 
@@ -23,11 +23,12 @@ COMMANDS = (
     "sshare",
     "sstat",
 )
+"""The names of the Slurm commands that get a wrapper script."""
 SLURM_VERSION = "22.05.8"
 """The release that the commands follow. Open MPI and others choose their options by it."""
 _MARK = b"# One of Slurm's commands, for mesos-actor.\n"
 _MAX_LINE_BYTES = 127
-"""Of a `#!` line, before Linux 5.1."""
+"""The longest `#!` line, before Linux 5.1."""
 _PROGRAM = b"""import sys
 %(name)b
 sys.path.append(%(packages)a)
@@ -45,12 +46,16 @@ site.main()
 from mesos_actor.slurm import main
 main()
 """
-"""A command first tries the resident, without `site`, which would take a third of that time. The installation may have
-moved since the file was written, so the command forgets what it has imported before it runs by itself."""
+"""The Python code of a wrapper script. A command first tries the resident, without `site`, which would take a third of
+that time. The installation may have moved since the file was written, so the command forgets what it has imported
+before it runs by itself.
+"""
 
 
 class UnknownJob(NotFound):
-    """Tools tell a job that is gone by the whole line with which Slurm reports this."""
+    """The error for a job id that is unknown. Tools recognize a job that is gone by the whole line with which Slurm
+    reports this.
+    """
 
 
 def is_ours(path: str) -> bool:

@@ -1,4 +1,4 @@
-"""Slurm jobs from the history, and what to say about those that the cluster has forgotten."""
+"""Reads ended Slurm jobs from the history, and reports the ids of jobs that the cluster has forgotten."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The client's side of `--test-only`; trial.py has the leader's."""
+"""The client's side of Slurm's `--test-only`, which estimates when a job would start; trial.py has the
+leader's side.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,9 @@ from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.runtime.client import Client
 
 MAX_TRIES = 100
+"""The most times that the leader is asked for its forecast."""
 PAUSE_S = 0.2
+"""The pause before the leader is asked again for its forecast."""
 
 
 async def _ask_place(client: Client, request: Request, group: dict[str, Any], role: str) -> Place:

@@ -1,4 +1,4 @@
-"""Slurm's ways of writing values, and the formats of `squeue` and `sinfo`."""
+"""Formatting of times, sizes and job fields as Slurm writes them, and the output formats of `squeue` and `sinfo`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,9 @@ from mesos_actor.protocol.errors import InvalidInput
 
 T = TypeVar("T")
 _MAX_TIME_S = 1 << 35
-"""About the year 3000. A time may come from another user's request, and `localtime` fails on huge ones."""
+"""The latest time that is formatted, about the year 3000. A time may come from another user's request, and `localtime`
+fails on huge ones.
+"""
 _UNIT_BYTES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "p": 1 << 50}
 _UNPRINTABLE = re.compile("[\0-\x1f\x7f-\x9f\ud800-\udfff]")
 
@@ -58,7 +60,7 @@ def _relative_pattern(moment: time.struct_time, now: time.struct_time) -> str:
 
 
 def duration(seconds: int, is_short: bool = False) -> str:
-    """`00:02:00` or `1-02:00:00`; in short `2:00` or `1:30:00`."""
+    """Format a duration: `00:02:00` or `1-02:00:00`; in short `2:00` or `1:30:00`."""
     minutes, seconds = divmod(seconds, 60)
     hours, minutes = divmod(minutes, 60)
     days, hours = divmod(hours, 24)
@@ -73,14 +75,14 @@ def duration(seconds: int, is_short: bool = False) -> str:
 
 
 def limit(entry: ListingEntry, is_short: bool = False) -> str:
-    """The time limit."""
+    """Format a job's time limit."""
     if not entry.job.limit_s:
         return "UNLIMITED"
     return duration(entry.job.limit_s, is_short)
 
 
 def size(mib: int) -> str:
-    """`1500M` or `4G`."""
+    """Format a size, such as `1500M` or `4G`."""
     if mib and mib % 1_024 == 0:
         return f"{mib // 1_024}G"
     return f"{mib}M"
@@ -117,12 +119,12 @@ def cpu_time(total_ms: int) -> str:
 
 
 def started_s(entry: ListingEntry) -> int:
-    """When it started; 0 if that is not known."""
+    """When the job started; 0 if that is not known."""
     return min((run.started_us for run in entry.runs), default=0) // 1_000_000
 
 
 def ended_s(entry: ListingEntry) -> int:
-    """When it ended; 0 if it has not."""
+    """When the job ended; 0 if it has not."""
     if entry.state in LIVE:
         return 0
 
@@ -132,7 +134,7 @@ def ended_s(entry: ListingEntry) -> int:
 
 
 def elapsed_s(entry: ListingEntry) -> int:
-    """How long it has run."""
+    """How long the job has run."""
     start_s = started_s(entry)
     if not start_s:
         return 0
@@ -142,14 +144,14 @@ def elapsed_s(entry: ListingEntry) -> int:
 
 
 def eligible_s(entry: ListingEntry) -> int:
-    """When it was submitted, or its `--begin`; 0 while it is held or waits for other jobs."""
+    """When the job was submitted, or its `--begin`; 0 while it is held or waits for other jobs."""
     if entry.reason.startswith(("JobHeld", "Dependency")):
         return 0
     return max(entry.job.request.submitted_s, entry.job.begin_s)
 
 
 def waited_s(entry: ListingEntry, since_s: int) -> int:
-    """How long it has waited for its start after `since_s`; 0 without that."""
+    """How long the job has waited for its start after `since_s`; 0 without `since_s`."""
     if not since_s:
         return 0
     until_s = started_s(entry) or ended_s(entry) or entry.job.now_s
@@ -157,12 +159,12 @@ def waited_s(entry: ListingEntry, since_s: int) -> int:
 
 
 def accounted_state(entry: ListingEntry) -> str:
-    """Its state for `sacct` and mail. Only the tasks of a cancelled job are still stopping."""
+    """The job's state for `sacct` and mail. Only the tasks of a cancelled job are still stopping."""
     return CANCELLED if entry.state == COMPLETING else entry.state
 
 
 def array_task_id(entry: ListingEntry) -> str:
-    """Its indexes in its array."""
+    """The entry's indexes in its array."""
     if not entry.job.request.array:
         return "N/A"
     return entry.index_text
@@ -174,12 +176,12 @@ def account_name(role: str) -> str:
 
 
 def qos(entry: ListingEntry) -> str:
-    """The quality of service that it has named."""
+    """The quality of service that the job has named."""
     return entry.job.request.variables.get("SLURM_JOB_QOS", "normal")
 
 
 def resources(entry: ListingEntry) -> str:
-    """What it has on all nodes, as `cpu=2,mem=1G,node=1`."""
+    """The job's resources on all nodes, as `cpu=2,mem=1G,node=1`."""
     request = entry.job.request
     node_count = len(request.layout)
 
@@ -193,12 +195,12 @@ def resources(entry: ListingEntry) -> str:
 
 
 def nodes(entry: ListingEntry) -> str:
-    """The list of its nodes; empty before its start."""
+    """The list of the job's nodes; empty before its start."""
     return hostlist.compress(run.host for run in entry.runs)
 
 
 def cpus(entry: ListingEntry) -> int:
-    """Its CPUs on all nodes."""
+    """The job's CPUs on all nodes."""
     request = entry.job.request
     allocated = sum(run.cpus_milli for run in entry.runs) // 1_000
     requested = request.cpus * len(request.layout)
@@ -206,14 +208,14 @@ def cpus(entry: ListingEntry) -> int:
 
 
 def batch_host(entry: ListingEntry, otherwise: str) -> str:
-    """The node that runs its script."""
+    """The node that runs the job's script."""
     if not entry.runs:
         return otherwise
     return entry.runs[0].host
 
 
 def dependency(entry: ListingEntry) -> str:
-    """What it waits for."""
+    """The dependencies that the job waits for."""
     if not entry.reason.startswith("Dependency"):
         return NULL
 
@@ -312,7 +314,9 @@ class Column(NamedTuple, Generic[T]):
 
 
 class Format(Generic[T]):
-    """The columns that `--format` or `--Format` name, or else `default`. Raises InvalidInput."""
+    """The output format of `squeue` or `sinfo`: the columns that `--format` or `--Format` name, or else `default`.
+    Raises InvalidInput.
+    """
 
     def __init__(self, fields: Sequence[Field[T]], options: Options, default: str) -> None:
         self._by_letter = {field.letter: field for field in fields if field.letter}
@@ -400,19 +404,21 @@ def _real_or_expected_start_s(entry: ListingEntry) -> int:
 
 
 def start_s(entry: ListingEntry) -> int:
-    """When it has started, is expected to, or may at the earliest; 0 if that is not known."""
+    """When the job has started, is expected to, or may at the earliest; 0 if that is not known."""
     if entry.place.place:  # its --begin has passed
         return _real_or_expected_start_s(entry)
     return started_s(entry) or entry.job.begin_s
 
 
 def scheduled_nodes(entry: ListingEntry) -> str:
-    """Where it is expected to start."""
+    """The nodes on which the job is expected to start."""
     return hostlist.compress(sorted(entry.place.hosts, key=natural)) or NULL
 
 
 def priority(entry: ListingEntry) -> int:
-    """As in Slurm, the highest goes first, and a held job has 0. Any other job outside the queue has 1."""
+    """The job's priority. As in Slurm, the highest goes first, and a held job has 0. Any other job outside the queue
+    has 1.
+    """
     if entry.job.is_held:
         return 0
     if not entry.place.place:
@@ -421,7 +427,7 @@ def priority(entry: ListingEntry) -> int:
 
 
 def end_s(entry: ListingEntry) -> int:
-    """When it has ended, or will reach its time limit; 0 if that is not known."""
+    """When the job has ended, or will reach its time limit; 0 if that is not known."""
     if entry.state not in LIVE:
         return ended_s(entry)
 
@@ -432,7 +438,7 @@ def end_s(entry: ListingEntry) -> int:
 
 
 def gres(entry: ListingEntry) -> str:
-    """Its generic resources on each node."""
+    """The job's generic resources on each node."""
     asked = split_gres(entry.job.request.noted.get("gres", ""))
     if asked:
         return ",".join(f"gres:{item}" for item in asked)

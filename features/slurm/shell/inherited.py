@@ -1,4 +1,4 @@
-"""What a job or a step inherits from the command that starts it."""
+"""The directory, umask and variables that a Slurm job or step inherits from the command that starts it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a command, and turns its error into a line and an exit status as Slurm's commands do."""
+"""The entry point of all Slurm commands: runs one, and turns its error into a line and an exit status as Slurm does."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from mesos_actor.features.slurm.shell.commands import COMMANDS, SLURM_VERSION, U
 from mesos_actor.protocol.errors import MesosActorError, Unanswered, Unavailable
 
 JOB_COMMANDS = ("sbatch", "srun", "salloc")
+"""The commands that submit a job."""
 REPORTS = ("seff", "sprio", "sshare")
+"""The commands whose modules are in the package `reports`."""
 _NO_CONTACT = "Unable to contact slurm controller (connect failure)"
 _OUTAGE_LINES = {
     "sbatch": f"sbatch: error: Batch job submission failed: {_NO_CONTACT}",
@@ -23,7 +25,9 @@ _OUTAGE_LINES = {
     "sinfo": f"slurm_load_partitions: {_NO_CONTACT}",
     "sacct": "sacct: error: Problem talking to the database: Connection refused",
 }
-"""By these words tools tell an outage from a job that is gone. The other commands have those of `squeue`."""
+"""Slurm's error line for an outage, by command; tools tell an outage from a job that is gone by these words. The other
+commands have those of `squeue`.
+"""
 INTERNAL = {
     "node": "nodes.node.main",
     "step": "nodes.step.main",

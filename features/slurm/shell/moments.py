@@ -1,4 +1,4 @@
-"""Slurm's own ways to write a date and a time of day."""
+"""Converts Slurm's own notations for dates and times of day to ISO 8601."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""`sacct`. States come from each job's log, in the registry or the history. The history adds what the tasks used."""
+"""Slurm's command `sacct`, which lists present and past jobs with their use of resources. States come from each job's
+log, in the registry or the history. The history adds what the tasks used.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,9 @@ from mesos_actor.protocol.messages.history import QueryHistory
 from mesos_actor.runtime.client import Client, new_id, read_pages
 
 OPTIONS = SACCT
+"""The options that `sacct` takes."""
 DEFAULT = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"
+"""The default columns."""
 LONG = """JobID,JobIDRaw,JobName,Partition,MaxVMSize,MaxVMSizeNode,MaxVMSizeTask,AveVMSize,MaxRSS,MaxRSSNode,MaxRSSTask,
     AveRSS,MaxPages,MaxPagesNode,MaxPagesTask,AvePages,MinCPU,MinCPUNode,MinCPUTask,AveCPU,NTasks,AllocCPUS,Elapsed,
     State,ExitCode,AveCPUFreq,ReqCPUFreqMin,ReqCPUFreqMax,ReqCPUFreqGov,ReqMem,ConsumedEnergy,MaxDiskRead,
@@ -34,6 +38,7 @@ LONG = """JobID,JobIDRaw,JobName,Partition,MaxVMSize,MaxVMSizeNode,MaxVMSizeTask
     AllocTRES,TRESUsageInAve,TRESUsageInMax,TRESUsageInMaxNode,TRESUsageInMaxTask,TRESUsageInMin,TRESUsageInMinNode,
     TRESUsageInMinTask,TRESUsageInTot,TRESUsageOutMax,TRESUsageOutMaxNode,TRESUsageOutMaxTask,TRESUsageOutAve,
     TRESUsageOutTot"""
+"""The columns of `--long`."""
 _HISTORY_KEYS = (
     "task_id",
     "hostname",
@@ -49,14 +54,14 @@ _HISTORY_KEYS = (
 
 
 class Field(NamedTuple):
-    """What `--format` can name. A negative width aligns it left, as it does in that option."""
+    """A field of `sacct` that `--format` can name. A negative width aligns it left, as it does in that option."""
 
     width: int
     value: Callable[[ListingEntry], object]
 
 
 class Column(NamedTuple):
-    """A field as it is printed."""
+    """A field of `sacct` as it is printed, with its width."""
 
     name: str
     width: int
@@ -101,7 +106,7 @@ JOB_FIELDS = {
     "ReqTRES": Field(10, formats.resources),
     "Reason": Field(22, lambda entry: entry.reason if entry.state in LIVE else "None"),
 }
-"""These are empty in the line of a step."""
+"""The fields that only a job has, which are empty in the line of a step."""
 RUN_FIELDS = {
     **_WAIT_FIELDS,
     "NodeList": Field(15, lambda entry: formats.nodes(entry) or "None assigned"),
@@ -113,13 +118,13 @@ RUN_FIELDS = {
     "CPUTimeRAW": Field(10, lambda entry: elapsed_s(entry) * formats.cpus(entry)),
     "TotalCPU": Field(10, lambda entry: formats.cpu_time(sum(run.cpu_time_ms for run in entry.runs))),
 }
-"""These need the history."""
+"""The fields whose values need the history."""
 _STEP_WIDTHS = {
     **dict.fromkeys(("AveCPU", "AveRSS", "MaxRSS", "MaxRSSNode", "MaxRSSTask", "SystemCPU", "UserCPU"), 10),
     "TRESUsageInAve": 14,
     "TRESUsageInTot": 14,
 }
-"""Only the lines of steps have these."""
+"""The widths of the fields that only the lines of steps have."""
 FIELDS = {
     **{name: Field(width, lambda _: "") for name, width in (SACCT_EMPTY | _STEP_WIDTHS).items()},
     **JOB_FIELDS,
@@ -144,6 +149,7 @@ FIELDS = {
     "Eligible": Field(19, lambda entry: date(formats.eligible_s(entry))),
     "Suspended": Field(10, lambda _: duration(0)),
 }
+"""All fields of `sacct`, by name."""
 
 
 def _columns(options: Options) -> list[Column]:

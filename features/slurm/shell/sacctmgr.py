@@ -1,4 +1,4 @@
-"""`sacctmgr`, which only lists the user's accounts: the roles that `--account` can choose."""
+"""Slurm's command `sacctmgr`, which here only lists the user's accounts: the roles that `--account` can choose."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from mesos_actor.features.slurm.shell import cluster, formats
 from mesos_actor.protocol.errors import InvalidInput
 
 OPTIONS = SACCTMGR
+"""The options that `sacctmgr` takes."""
 SUBJECTS = {
     "users": "User,DefaultAccount,Account",
     "associations": "Cluster,Account,User",
@@ -31,11 +32,12 @@ FILTERS = {
 }
 """The key of a condition, or the subject for a bare name -> the field that it is about."""
 DEFAULT_WIDTH = 10
+"""The width of a column for which the format gives none."""
 _is_modifier = re.compile(r"|where|tree|with(ass|coord|deleted|raw|sub)\w*|wop?(limits|info)").fullmatch
 
 
 class Listing(NamedTuple):
-    """What a line such as `list user ann format=account%20` asks for."""
+    """A parsed command line of `sacctmgr`, such as `list user ann format=account%20`."""
 
     format: str
     filters: dict[str, list[str]]
@@ -43,7 +45,7 @@ class Listing(NamedTuple):
 
 
 def _read_listing(words: list[str]) -> Listing:
-    """Raises InvalidInput."""
+    """Parse the words of a command line. Raises InvalidInput."""
     verb, prefix, *rest = [word.lower() for word in words] + ["", ""]
     subject = next((name for name in SUBJECTS if name.startswith(prefix)), None)
     if verb not in ("list", "show") or not prefix or subject is None:

@@ -1,4 +1,5 @@
-"""`salloc`. Its job's script only waits, and its command runs here, where `srun` finds the job by SLURM_JOB_ID.
+"""Slurm's command `salloc`. Its job's script only waits, and the user's command runs on this host, where `srun` finds
+the job by SLURM_JOB_ID.
 
 No connection holds the job, so it lasts through outages as any other does.
 """
@@ -30,11 +31,15 @@ from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.loop_signals import loop_signals
 
 OPTIONS = SALLOC
+"""The options that `salloc` takes."""
 SCRIPT = b"#!/bin/sh\nwhile :; do sleep 86400; done\n"
+"""The script of an allocation's job, which only waits."""
 TELL_AFTER_S = 1.0
+"""How long `salloc` waits before it reports that its job is queued."""
 IMMEDIATE_S = 3
 """The least that `--immediate` waits, since even a job that fits at once must first be started."""
 END_S = 5.0
+"""How long `salloc` waits for its job to end after releasing it."""
 _STOPS = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGHUP)
 _ONLY_ON_NODES = (
     "SLURM_PROCID",

@@ -1,4 +1,5 @@
-"""What the processes of a job share on one node: a folder in the sandbox, and FIFOs there that carry signals.
+"""The files that the processes of a Slurm job share on one node: a folder in the sandbox, and FIFOs there that carry
+signals.
 
 Each byte in a FIFO is a signal's number. STEPS or SHELL is added to say whom it is for; without either, the reader has
 received that signal itself. A FIFO without a reader belongs to a step that has ended, however it did.
@@ -18,27 +19,34 @@ from typing import Any
 from mesos_actor.protocol.environment import SANDBOX
 
 FOLDER = ".slurm"
+"""The name of the shared folder in the sandbox."""
 SCRIPT = "slurm_script"
+"""The name of the file in the sandbox that holds the job's script."""
 PLAIN_WRAPPER = "plain-wrapper"
-"""Only a plain job (plain.py) has this file in its folder."""
+"""The name of a file that only a plain job (plain.py) has in its folder."""
 STEPS = 64
+"""The flag in a FIFO's byte that addresses the signal to the job's steps."""
 SHELL = 128
+"""The flag in a FIFO's byte that addresses the signal to the script's shell."""
 STOPPING = SHELL + signal.SIGTERM
-"""Tells a step that the script and all its descendants are about to get SIGTERM."""
+"""The byte that tells a step that the script and all its descendants are about to get SIGTERM."""
 REQUEST_STEPS = f'for step in "${SANDBOX}/{FOLDER}"/step-*; do [ ! -p "$step" ] || printf "$0" 1<>"$step"; done'
 """Shell code that writes the byte `$0` to all steps. It opens their FIFOs for reading too, so that it never waits."""
 _WRITE_SCRIPT = f"""fifo="${SANDBOX}/{FOLDER}/control"
 for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
-"""A job that has just started has no FIFO yet."""
+"""The shell script that writes a byte to the job's FIFO. It waits for the FIFO, which a job that has just started
+lacks.
+"""
 FORWARDED = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)
+"""The signals that the processes of a job pass on to its tasks."""
 ABORT = signal.SIGALRM
-"""Tells `srun`, or a step's part, to kill its tasks."""
+"""The signal that tells `srun`, or a step's part, to kill its tasks."""
 EXITS_DESCRIPTOR = "MESOS_ACTOR_SLURM_EXITS"
 """Set by a keeper: the descriptor to which its command reports the exits of tasks."""
 STEP_LOG = "steps.log"
-"""The file of step_log.py."""
+"""The name of the file that logs the job's steps; see step_log.py."""
 STOP_MARK = "stopping"
-"""This file is created before the job's processes on this node are told to end."""
+"""The name of the file that is created before the job's processes on this node are told to end."""
 INTERRUPTED = 128 + signal.SIGTERM
 """The status of a step whose tasks were told to end, and have exited with 0."""
 PIDS = "pids-"

@@ -1,4 +1,4 @@
-"""`scancel`."""
+"""Slurm's command `scancel`, which cancels or signals jobs and steps."""
 
 from __future__ import annotations
 
@@ -34,9 +34,13 @@ if TYPE_CHECKING:
 
 
 OPTIONS = SCANCEL
+"""The options that `scancel` takes."""
 FILTERS = ("account", "name", "nodelist", "partition", "qos", "reservation", "state", "user", "wckey")
+"""The options that select jobs without naming their ids."""
 CANCELS_AT_ONCE = 64
-"""Signals go one at a time, because each takes one of a host's few exec sessions."""
+"""The most jobs that are cancelled concurrently. Signals go one at a time, because each takes one of a host's few exec
+sessions.
+"""
 
 
 async def _cancel(client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry]) -> None:

@@ -1,4 +1,4 @@
-"""`scontrol`."""
+"""Slurm's command `scontrol`, which shows and changes jobs, and shows the cluster."""
 
 from __future__ import annotations
 
@@ -35,7 +35,9 @@ from mesos_actor.runtime.connection import new_id
 T = TypeVar("T")
 
 OPTIONS = SCONTROL
+"""The options that `scontrol` takes."""
 NONE_TO_SHOW = {"reservation": sinfo.NO_RESERVATIONS, "licenses": "No licenses configured in Slurm."}
+"""The text of `scontrol show` for each subject that does not exist here."""
 CONFIG = {
     "ClusterName": CLUSTER_NAME,
     "KillWait": "30 sec",
@@ -46,11 +48,13 @@ CONFIG = {
     "SelectTypeParameters": "CR_CPU_MEMORY",
     "SLURM_VERSION": SLURM_VERSION,
 }
+"""The settings that `scontrol show config` prints."""
 LOAD_TIMEOUT_S = 3
+"""How long a host may take to report its load."""
 MAX_ASKED_HOSTS = 200
-"""Each host is asked for its load over a connection of its own. Further hosts show N/A."""
+"""The most hosts that are asked for their load, each over a connection of its own. Further hosts show N/A."""
 Record = Sequence[Mapping[str, object]]
-"""The lines of one thing, each with its keys and values."""
+"""The lines that `scontrol show` prints for one job, node or other subject, each with its keys and values."""
 
 
 def _job_record(entry: ListingEntry) -> Record:

@@ -1,4 +1,4 @@
-"""`sinfo`."""
+"""Slurm's command `sinfo`, which lists the partitions and their nodes."""
 
 from __future__ import annotations
 
@@ -17,10 +17,14 @@ from mesos_actor.features.slurm.shell.formats import NULL, Field, Format, consta
 from mesos_actor.protocol.errors import InvalidInput
 
 OPTIONS = SINFO
+"""The options that `sinfo` takes."""
 NO_RESERVATIONS = "No reservations in the system"
 SHORT_STATES = {"mixed": "mix", "allocated": "alloc", "draining": "drng", "drained": "drain"}
+"""Slurm's short forms of the states of nodes."""
 BUSY = ("mixed", "allocated", "draining")
+"""The states in which a node counts as allocated."""
 FREE = ("idle",)
+"""The states in which a node counts as idle."""
 _ABSENT_STATES = """cloud completing fail future maint npc perfctrs planned power_down powered_down powering_down
     powering_up reboot reboot^ reboot_issued reboot_requested reserved resv unknown"""
 STATE_FILTERS: dict[str, tuple[str, ...]] = {
@@ -39,7 +43,7 @@ STATE_FILTERS: dict[str, tuple[str, ...]] = {
 
 
 class NodeGroup(NamedTuple):
-    """Hosts of one partition that agree in all columns but those that add up."""
+    """One line of `sinfo`: the hosts of one partition that agree in all columns but those that add up."""
 
     partition: str
     is_default: bool
@@ -48,7 +52,7 @@ class NodeGroup(NamedTuple):
 
 
 def gres(host: Host) -> str:
-    """`gpu:2` or `gpu:a100:2,fpga:1`."""
+    """Return a host's generic resources, such as `gpu:2` or `gpu:a100:2,fpga:1`."""
     return _describe_gres(host, {"gpu": host.gpus, **host.gres})
 
 
@@ -96,6 +100,7 @@ SUMMED_FIELDS = [
     Field[NodeGroup]("A", "NodeAI", "NODES(A/I)", lambda group: _node_counts(group).rsplit("/", 2)[0]),
     Field[NodeGroup]("C", "CPUsState", "CPUS(A/I/O/T)", _cpu_counts),
 ]
+"""The columns that add up the hosts of a line, and so do not separate lines."""
 FIELDS = [
     *SUMMED_FIELDS,
     Field[NodeGroup]("P", "Partition", "PARTITION", _marked_partition),
@@ -128,10 +133,11 @@ FIELDS = [
     _host_field("z", "SocketCoreThread", "S:C:T", lambda host: f"{host.cpus}:1:1"),
     *map(constant_field, SINFO_CONSTANTS),
 ]
+"""The columns that a format of `sinfo` can name."""
 
 
 def _default_format(options: Options, hosts: list[Host]) -> str:
-    """The columns of names are as wide as the longest."""
+    """Return the format for these options. The columns of names are as wide as the longest."""
     name_width = max([9, *(len(host.name) for host in hosts)])
     partition_width = max([9, *(len(f"{name}*") for name in partitions_of(hosts))])
 

@@ -1,4 +1,4 @@
-"""`squeue`."""
+"""Slurm's command `squeue`, which lists the jobs that wait or run."""
 
 from __future__ import annotations
 
@@ -26,9 +26,13 @@ from mesos_actor.features.slurm.shell.formats import (
 )
 
 OPTIONS = SQUEUE
+"""The options that `squeue` takes."""
 SHORT = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R"
+"""The default format."""
 LONG = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R"
+"""The format of `--long`."""
 START = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R"
+"""The format of `--start`."""
 
 
 def _time_left(entry: ListingEntry) -> str:
@@ -140,11 +144,12 @@ FIELDS = [
     _variable_field("tres-per-task", "TRES_PER_TASK", "SLURM_GPUS_PER_TASK", prefix="gres:gpu:"),
     *map(formats.constant_field, SQUEUE_CONSTANTS),
 ]
+"""The columns that a format of `squeue` can name."""
 _UNCONVERTED_FIELDS = [
     *FIELDS,
     Field[ListingEntry]("m", "MinMemory", "MIN_MEMORY", lambda entry: f"{entry.job.request.mem_mib}M"),
 ]
-"""For `--noconvert`. Of two fields with one name, the later counts."""
+"""The columns for `--noconvert`. Of two fields with one name, the later counts."""
 
 
 def _default_format(options: Options) -> str:

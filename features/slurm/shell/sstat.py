@@ -1,4 +1,4 @@
-"""`sstat`. It measures the running tasks of steps on their nodes, at the moment of the call."""
+"""Slurm's command `sstat`, which measures the running tasks of steps on their nodes, at the moment of the call."""
 
 from __future__ import annotations
 
@@ -25,23 +25,27 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 OPTIONS = SSTAT
+"""The options that `sstat` takes."""
 DEFAULT = """JobID MaxVMSize MaxVMSizeNode MaxVMSizeTask AveVMSize MaxRSS MaxRSSNode MaxRSSTask AveRSS MaxPages
     MaxPagesNode MaxPagesTask AvePages MinCPU MinCPUNode MinCPUTask AveCPU NTasks AveCPUFreq ReqCPUFreqMin ReqCPUFreqMax
     ReqCPUFreqGov ConsumedEnergy MaxDiskRead MaxDiskReadNode MaxDiskReadTask AveDiskRead MaxDiskWrite MaxDiskWriteNode
     MaxDiskWriteTask AveDiskWrite TRESUsageInAve TRESUsageInMax TRESUsageInMaxNode TRESUsageInMaxTask TRESUsageInMin
     TRESUsageInMinNode TRESUsageInMinTask TRESUsageInTot TRESUsageOutAve TRESUsageOutMax TRESUsageOutMaxNode
     TRESUsageOutMaxTask TRESUsageOutMin TRESUsageOutMinNode TRESUsageOutMinTask TRESUsageOutTot"""
+"""The default columns."""
 PID_FORMAT = "JobID Nodelist Pids"
+"""The columns of `--pidformat`."""
 WIDTHS = {
     **{name: sacct.FIELDS[name].width for name in (*DEFAULT.split(), "ConsumedEnergyRaw", "ReqCPUFreq")},
     "Nodelist": 20,
     "Pids": 20,
 }
+"""The fields of `sstat`, each with its width."""
 _TRES_NAMES = {"CPU": "cpu", "DiskRead": "fs/disk", "RSS": "mem", "Pages": "pages", "VMSize": "vmem"}
 
 
 class Sample(NamedTuple):
-    """One task, and where it runs."""
+    """A measurement of one task of a step, with the node on which the task runs."""
 
     node: str
     usage: TaskUsage

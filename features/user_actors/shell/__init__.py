@@ -1,1 +1,3 @@
-"""Runs users' actors (features/user_actors) for real: `Cluster` across hosts, `InProcessCluster`, and the worker."""
+"""The processes, threads and sockets that run users' actors: `Cluster` across hosts, `InProcessCluster`, and the
+worker.
+"""

@@ -226,7 +226,9 @@ class _Portable(ClusterHandle):
 
 _CONNECTING = threading.Lock()
 _CONNECTED: WeakValueDictionary[_Portable, Cluster] = WeakValueDictionary()
-"""A reference that returns to its program uses that program's cluster, which keeps its calls in order."""
+"""The clusters that are connected in this process. A reference that returns to its program uses that program's cluster,
+which keeps its calls in order.
+"""
 
 
 def stop_actors(connection: Connection, namespace: str, role: str, owner: str) -> None:

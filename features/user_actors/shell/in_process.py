@@ -22,13 +22,16 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.runtime.logs import Log
 
 HERE = "in-process"
+"""The name that stands for the worker and its address in an `InProcessCluster`."""
 KILL_GRACE_S = 4.0
+"""How long a killed incarnation may take to end."""
 BUSY_S = 0.02
 """The delay before a request that the directory cannot take yet is sent again."""
 
 
 class InProcessCluster(ThreadedCluster):
-    """Has the methods and guarantees of `Cluster`, with all actors in one thread of this process.
+    """A stand-in for `Cluster`, with the same methods and guarantees, that runs all actors in one thread of this
+    process.
 
     Messages are encoded and checked as on a cluster. Persisted state survives restarts of an actor, but is kept in
     memory and ends with `close`. Resources, constraints, `env` and processes have no meaning here.
@@ -132,7 +135,7 @@ class _Node(ThreadPlatform):
         self.client.on_reply(frame)
 
     def hang_up(self, address: LaneAddress) -> None:
-        """There are no links."""
+        """Do nothing, since there are no links."""
 
     # -- supervision --------------------------------------------------------------------------------------------------
 

@@ -17,7 +17,9 @@ SWEEP_S = 30.0
 
 
 class WorkerLinks:
-    """Passes the frames from all workers to `on_frame`. Belongs to the thread of the running asyncio loop."""
+    """A process's pool of connections to the workers of actors, which passes the frames from all of them to `on_frame`.
+    Belongs to the thread of the running asyncio loop.
+    """
 
     outbox = OUTBOX
 

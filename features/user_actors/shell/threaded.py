@@ -29,10 +29,13 @@ from mesos_actor.runtime.loop_signals import ends_by_interrupt
 MAX_PENDING = 20_000
 """Limit on a program's unfinished calls, at which `ask` and `tell` block."""
 LOOK_AGAIN_S = 0.005
+"""The interval at which a blocked thread checks the number of unfinished calls."""
 
 
 class ActorFuture(Future[Any]):
-    """The `Answer` of a real cluster. It can also be awaited, and cannot be cancelled."""
+    """The future result of a call to an actor on a real cluster; it implements `Answer`. It can also be awaited, and
+    cannot be cancelled.
+    """
 
     def __init__(self, client_thread: ClientThread) -> None:
         super().__init__()
@@ -73,7 +76,9 @@ def _pass_on(callback: Callable[[], object], wrapper: asyncio.Future[Any]) -> No
 
 
 class ThreadedCluster(BaseCluster):
-    """A subclass provides the thread's coroutine, `_run`, and calls `_start` at the end of its constructor."""
+    """The base class of the clusters of actors whose client runs in a thread of its own. A subclass provides the
+    thread's coroutine, `_run`, and calls `_start` at the end of its constructor.
+    """
 
     _outbox = OUTBOX
 

@@ -29,11 +29,15 @@ def make_array(dtype: str, shape: tuple[int, ...], data: bytes | memoryview) -> 
 MAX_THREADS = 32
 """Limit on the blocking functions that run at once in one process. Further ones wait."""
 _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""Counts a suspension of the host, during which a tenure runs out. On macOS the monotonic clock does so."""
+"""The clock that also counts a suspension of the host, during which a tenure runs out. On macOS the monotonic clock
+does so.
+"""
 
 
 class ThreadPlatform:
-    """Belongs to the thread that creates it. `post` passes an event to that thread from any other."""
+    """The real clock and thread pool for a worker of actors. It belongs to the thread that creates it. `post` passes an
+    event to that thread from any other.
+    """
 
     make_array = staticmethod(make_array)
     outbox = OUTBOX

@@ -58,7 +58,9 @@ def load(data: bytes, sandbox: Path) -> type[Actor]:
 
 
 class WorkerPlatform(ThreadPlatform):
-    """Listens at its agent's address, for callers that have learnt its key from the supervisor. Raises OSError."""
+    """The platform of a worker process for actors. It listens at its agent's address, for callers that have learnt its
+    key from the supervisor. Raises OSError.
+    """
 
     def __init__(self, executor: ActorExecutor, assignment: Assignment) -> None:
         def post(event: Callable[[Worker], None]) -> None:

@@ -1,4 +1,4 @@
-"""The lines for ~/.ssh/config."""
+"""The lines for ~/.ssh/config that make `ssh JOB.mesos` work."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 from mesos_actor.runtime.connection import Connection
 
 SUFFIX = ".mesos"
+"""The suffix of the host names that ssh treats as jobs."""
 # OpenSSH writes %h in lower case. %n would keep the case, but paramiko does not know %n.
 # Of the ciphers, AES-GCM costs the proxy the least CPU.
 _TEMPLATE = """

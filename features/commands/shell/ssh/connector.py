@@ -12,6 +12,7 @@ import sys
 import threading
 
 CHUNK_BYTES = 64 << 10
+"""The size of one read, in either direction."""
 
 
 def _connect(address: list[str]) -> socket.socket:

@@ -33,8 +33,11 @@ if TYPE_CHECKING:
 Reader = asyncssh.SSHReader[bytes]
 Writer = asyncssh.SSHWriter[bytes]
 LOCALHOST = ("localhost", "127.0.0.1", "::1")
+"""The destinations of a port forward that mean the task itself."""
 SERVER_VERSION = "OpenSSH_compatible mesos-actor"
-"""Only a server with such a name is told that ssh cannot write its output. `ssh JOB.mesos yes | head` needs that."""
+"""The name that the SSH server announces. Only a server with such a name is told that ssh cannot write its output. `ssh
+JOB.mesos yes | head` needs that.
+"""
 FAILED = 125
 """The status of a command that the cluster could not run to its end, as for `exec`."""
 
@@ -109,7 +112,7 @@ class _Process(asyncssh.SSHServerProcess[bytes]):
 
 
 class TaskServer(asyncssh.SSHServer):
-    """Serves the channels that ssh opens."""
+    """An SSH server for one task, which serves the channels that ssh opens."""
 
     _connection: asyncssh.SSHServerConnection
 

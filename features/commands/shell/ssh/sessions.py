@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 
 class ChannelSession:
-    """`write_error` gets the command's standard error."""
+    """One channel of ssh, connected to an exec session in the task. `write_error` gets the command's standard error."""
 
     def __init__(
         self,

@@ -20,28 +20,40 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 INIT, VERSION = range(1, 3)
+"""The SFTP packet types of the handshake."""
 STATUS, HANDLE, DATA, NAME, ATTRS = range(101, 106)
+"""The SFTP packet types of replies."""
 OK, EOF, NO_SUCH_FILE, PERMISSION_DENIED, FAILURE = range(5)
+"""The SFTP status codes."""
 UNSUPPORTED = 8
+"""The SFTP status code of an operation that the server lacks."""
 HAS_SIZE = 1
+"""The flag of attributes that include a file's size."""
 HAS_OWNER = 2
+"""The flag of attributes that include a file's user and group."""
 HAS_MODE = 4
+"""The flag of attributes that include a file's permissions."""
 HAS_TIMES = 8
+"""The flag of attributes that include a file's times."""
 ACCESS_MODES = (os.O_RDONLY, os.O_RDONLY, os.O_WRONLY, os.O_RDWR)
-"""By the two lowest flags of an OPEN."""
+"""The access mode of `os.open` for each value of the two lowest flags of an OPEN."""
 OPEN_FLAGS = {4: os.O_APPEND, 8: os.O_CREAT, 16: os.O_TRUNC, 32: os.O_EXCL}
+"""The flag of `os.open` for each further flag of an OPEN."""
 STATUS_OF_ERROR: dict[int | None, int] = {
     errno.ENOENT: NO_SUCH_FILE,
     errno.ENOTDIR: NO_SUCH_FILE,
     errno.EACCES: PERMISSION_DENIED,
     errno.EPERM: PERMISSION_DENIED,
 }
+"""The SFTP status code for each errno; any other is FAILURE."""
 MAX_READ_BYTES = 255 << 10
+"""The most bytes that one READ returns."""
 NAMES_PER_REPLY = 100
+"""The most directory entries in one reply."""
 
 
 class Attributes(NamedTuple):
-    """What a client wants to set; None leaves a value as it is."""
+    """The file attributes that an SFTP client wants to set; None leaves a value as it is."""
 
     size_bytes: int | None
     owner: tuple[int, int] | None
@@ -60,7 +72,7 @@ class Attributes(NamedTuple):
 
 
 class SftpPacket(io.BytesIO):
-    """A packet. Each method takes its next field."""
+    """A reader of one SFTP packet. Each method takes the packet's next field."""
 
     def number(self, size_bytes: int = 4) -> int:
         return int.from_bytes(self.read(size_bytes), "big")
@@ -79,7 +91,7 @@ class SftpPacket(io.BytesIO):
 
 
 class Reply(NamedTuple):
-    """A packet, without the id of its request."""
+    """An SFTP reply packet, without the id of its request."""
 
     kind: int
     body: bytes
@@ -115,7 +127,9 @@ def _entry(name: bytes, found: os.stat_result) -> bytes:
 
 
 class Server:
-    """A handler returns its reply, or None for success, and raises OSError."""
+    """An SFTP server, with one handler for each type of request. A handler returns its reply, or None for success, and
+    raises OSError.
+    """
 
     def __init__(self) -> None:
         #: Handle -> descriptor.

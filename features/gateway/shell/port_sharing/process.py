@@ -1,4 +1,5 @@
-"""The sharing process: accepts connections and dispatches each by its first byte.
+"""The process that shares a master's TCP port between ZeroMQ, HTTP and relays: it dispatches each connection by its
+first byte.
 
 The process exits when the master closes the control socket. It ignores termination signals sent to the whole service,
 so that the master's final messages still reach its peers.
@@ -32,6 +33,7 @@ LINGER_S = 1.0
 REPORT_S = 10.0
 """Interval at which closed connections are reported to the master."""
 ACCEPTS_A_TURN = 64
+"""The most connections that are accepted in one iteration of the loop."""
 _OUT_OF_RESOURCES = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.ETOOMANYREFS)
 _ANSWER = b"HTTP/1.1 %s\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s"
 _UNAVAILABLE = b"503 Service Unavailable\r\nRetry-After: 5", b"this master's HTTP gateway is not running\n"
@@ -57,7 +59,7 @@ class Newcomer:
 
 
 class SharingProcess:
-    """The event loop of the sharing process.
+    """The event loop of the process that accepts connections on a master's port, and dispatches them by protocol.
 
     `public` is the listening TCP socket, `gateways` the listening unix socket for gateways, and `control` a socket to
     the master. `master` names the unix socket of the master's ZeroMQ. `limit` is the limit on file descriptors.

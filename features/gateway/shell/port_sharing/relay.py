@@ -29,7 +29,7 @@ def shared_counters(file: int = -1) -> memoryview:
 
 
 class RelayEnd:
-    """One connection of a pair."""
+    """One of the two connections between which the relay copies bytes."""
 
     __slots__ = ("ended", "events", "gone", "peer", "pending", "socket")
 
@@ -48,7 +48,8 @@ class RelayEnd:
 
 
 class Relay:
-    """Relays all pairs. The owner of `epoll` calls `on_event` for the descriptors in `ends`.
+    """A relay that copies bytes in both directions between pairs of connections. The owner of `epoll` calls `on_event`
+    for the descriptors in `ends`.
 
     A stale event for a reused descriptor is harmless. The bytes that a connection has received are counted in
     `received_bytes`, at its descriptor.

@@ -18,8 +18,9 @@ from mesos_actor.transport.zmq import ZmqTransport
 
 
 class RelayPort(BasePort):
-    """`members()` returns the masters' `host:port`, and `leader()` the leader's mailbox if that is another master.
-    With `has_agent`, this process is a one-host cluster."""
+    """The master's port that decides where each relayed connection goes. `members()` returns the masters' `host:port`,
+    and `leader()` the leader's mailbox if that is another master. With `has_agent`, this process is a one-host cluster.
+    """
 
     def __init__(
         self,

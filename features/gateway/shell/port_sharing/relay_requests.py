@@ -22,8 +22,9 @@ from mesos_actor.features.gateway.shell.port_sharing.relay import Relay
 from mesos_actor.transport.routing import socks
 
 MAX_RELAYED = 4_096
-"""Connections that are relayed or wait for that, and at most an eighth of the descriptors. One address gets half of
-what the others leave."""
+"""Limit on the connections that are relayed or wait for that; they also get at most an eighth of the descriptors. One
+address gets half of what the others leave.
+"""
 WAIT_S = 5.0
 """A request that is not joined by then is closed."""
 _KEPT_OPTIONS = (socket.TCP_NODELAY, socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_USER_TIMEOUT)
@@ -43,7 +44,9 @@ def read_request(connection: socket.socket, received: bytearray) -> socks.SocksR
 
 
 class RelayRequests:
-    """The requests that wait. `to_master(connection)` joins one to the master's ZeroMQ, or closes it."""
+    """The table of peers' SOCKS requests that wait to be joined to their targets. `to_master(connection)` joins one to
+    the master's ZeroMQ, or closes it.
+    """
 
     def __init__(
         self, relay: Relay, control: socket.socket, limit: int, to_master: Callable[[socket.socket], None]

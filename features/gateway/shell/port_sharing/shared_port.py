@@ -28,15 +28,16 @@ from mesos_actor.transport.zmq_sockets import cannot_listen, limit_unsent
 TAKEN_S = 1.0
 """How long to retry a port that is in use: a killed master's sharing process needs a moment to release it."""
 TRY_AGAIN_S = 0.01
+"""The pause between two attempts to bind a port that is in use."""
 START_AGAIN_S = 1.0
 """Minimum interval between two starts of the process."""
 END_S = 3.0
 """Timeout for the process to exit. On an idle host it needs at most a second."""
 GATEWAYS = 8
-"""Gateways that may wait to be accepted."""
+"""The length of the accept queue of the unix socket for gateways."""
 
 Decide = Callable[[str, int, str, int], str]
-"""See `RelayPort.decide`."""
+"""The function that decides where a relayed connection goes; see `RelayPort.decide`."""
 
 _CLOSED = {
     "crowded": "few file descriptors are left: the oldest connections that have said nothing yet are closed",
@@ -48,7 +49,9 @@ _CLOSED = {
 
 
 class SharedPort:
-    """Listens on a master's public `port`. The master's ZeroMQ socket must bind to `inner`."""
+    """The listener on a master's public `port`, which ZeroMQ and HTTP share. The master's ZeroMQ socket must bind to
+    `inner`.
+    """
 
     def __init__(
         self, listen: str, log: Log, settings: TransportSettings | None = None, serves_http: bool = True

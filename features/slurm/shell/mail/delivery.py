@@ -16,8 +16,9 @@ from mesos_actor.features.slurm.shell import formats
 from mesos_actor.protocol.ids import id_number
 
 MAX_MAILS = 1_000
-"""For one change of one job, so that a large array does not hold up the mail of others."""
+"""The most mails for one change of one job, so that a large array does not hold up the mail of others."""
 MAX_NAME_CHARS = 200
+"""Limit on the job's name in a mail's subject."""
 
 
 def subject_of(mail: Mail) -> str:

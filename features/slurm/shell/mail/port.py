@@ -19,10 +19,11 @@ from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 
 ACCEPTS: Mapping[type[Message], Sender] = {SendMail: Sender.PORT}
+"""The messages that the port takes, and who may send them."""
 
 
 class MailPort(BasePort):
-    """`program` is the setting `mail_program`."""
+    """The port of a master that sends mail about Slurm jobs. `program` is the setting `mail_program`."""
 
     def __init__(self, program: str) -> None:
         self._program = program
@@ -35,7 +36,7 @@ class MailPort(BasePort):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
     def close(self) -> None:
-        """A delivery that has begun goes on."""
+        """Close the port. A delivery that has begun goes on."""
 
     def _deliver(self, loop: asyncio.AbstractEventLoop, sender: Address, message: SendMail) -> None:
         command = [sys.executable, "-P", "-m", "mesos_actor.slurm", "mail", self._program]

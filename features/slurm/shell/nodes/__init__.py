@@ -1,4 +1,4 @@
-"""What runs on the nodes of a job.
+"""The processes that run on the nodes of a Slurm job.
 
     srun ──▶ agent ──▶ bridge ──▶ keeper ──▶ step ──▶ tasks
              └─ may end any time ─┘ └─ below `node`, as long as the job ─┘

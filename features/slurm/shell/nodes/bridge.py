@@ -1,4 +1,5 @@
-"""How a connection to a keeper is made: the node starts one for each new name, and an exec session copies the bytes.
+"""The bridge that connects `srun` to a keeper, the process that runs its command on a node. The node starts a keeper
+for each new name, and an exec session copies the bytes.
 
 A keeper's socket stays in the folder until `srun` closes the link, so that its command cannot start twice.
 """
@@ -20,20 +21,26 @@ from mesos_actor.protocol.errors import MesosActorError
 NAME = "MESOS_ACTOR_SLURM_KEEPER"
 """The variable with the name of the keeper's socket."""
 NO_KEEPERS = 3
+"""The bridge's exit status for `NoKeepers`."""
 KEEPER_GONE = 4
-"""The bridge's exit statuses for `NoKeepers` and `KeeperGone`."""
+"""The bridge's exit status for `KeeperGone`."""
 PIECE_BYTES = 64 << 10
+"""The size of one read."""
 POLL_INTERVAL_S = 0.01
+"""The interval at which the bridge checks whether a new job's node is ready."""
 REQUEST_TIMEOUT_S = 5
+"""How long the node waits for a connection to name its keeper."""
 _NODE_SOCKET = "keepers"
 
 
 class NoKeepers(MesosActorError):
-    """The job is plain, so no process of ours on this node can start a keeper."""
+    """The error for a job that is plain: it has no process of ours on this node that could start a keeper for
+    `srun`.
+    """
 
 
 class KeeperGone(MesosActorError):
-    """The keeper has ended, although its link was not closed."""
+    """The error for a keeper that has ended, although `srun` has not closed its link."""
 
 
 @contextlib.contextmanager
@@ -62,7 +69,9 @@ def _connect(name: str) -> socket.socket:
 
 
 class Keepers:
-    """The node's side. Create it before the node's FIFO, by which `connect` tells that the node is ready."""
+    """The server on a job's node that starts a keeper process for each command of `srun`. Create it before the node's
+    FIFO, by which `connect` tells that the node is ready.
+    """
 
     def __init__(self) -> None:
         self.listener = _listen(_NODE_SOCKET)

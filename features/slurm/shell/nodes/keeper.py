@@ -1,4 +1,5 @@
-"""A keeper runs one command for an `srun` elsewhere, and holds its streams and its status while that is away.
+"""The keeper: a process that runs one command for an `srun` elsewhere, and holds its streams and its status while
+`srun` is disconnected.
 
     waiting ──START──▶ running ──the command exits──▶ ended ──CLOSE──▶ gone
 
@@ -26,8 +27,11 @@ from mesos_actor.isolation.confinement.syscalls import PR_SET_CHILD_SUBREAPER, p
 from mesos_actor.isolation.launcher.process_tree import kill_descendants
 
 START_PATIENCE_S = 60
-"""A keeper that has run nothing leaves no trace, so a late `srun` just gets a new one."""
+"""How long a new keeper waits for its command. A keeper that has run nothing leaves no trace, so a late `srun` just
+gets a new one.
+"""
 TICK_S = 5
+"""The longest time that a keeper waits for input before it checks its deadlines."""
 
 
 class _Command:

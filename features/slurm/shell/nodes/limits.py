@@ -10,6 +10,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.transport.descriptors import inherited
 
 NAMES = ("AS", "CORE", "CPU", "DATA", "FSIZE", "MEMLOCK", "NOFILE", "NPROC", "RSS", "STACK")
+"""The limits that `--propagate` can name."""
 
 
 def read_limits(choice: str) -> dict[str, int]:

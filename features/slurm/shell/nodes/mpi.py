@@ -1,4 +1,4 @@
-"""Makes an MPI world of a step's tasks. On several nodes, `srun` has its hub."""
+"""Makes an MPI world of a Slurm step's tasks. If the step has several nodes, `srun` runs the world's hub."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def create_world(hosts: list[str], task_counts: list[int]) -> World:
 
 
 class NodePmi:
-    """Serves this node's tasks in a thread."""
+    """The PMI server for the MPI tasks of a Slurm step on this node, which runs in a thread."""
 
     def __init__(self, world: World, node: int, env: Mapping[str, str]) -> None:
         self.endpoints = Endpoints(world, node)
@@ -27,11 +27,11 @@ class NodePmi:
         self._thread = threading.Thread(target=self.endpoints.serve, args=(env, self._on_abort), daemon=True)
 
     def start(self) -> None:
-        """Call this when all tasks have been started."""
+        """Start serving. Call this when all tasks have been started."""
         self._thread.start()
 
     def finish(self) -> None:
-        """Call this when all have ended. `abort_status` is final afterwards."""
+        """Stop serving. Call this when all tasks have ended. `abort_status` is final afterwards."""
         self.endpoints.stop()
         self._thread.join()
 

@@ -25,8 +25,11 @@ from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import MesosActorError
 
 ATTEND_WITHIN_S = 60
-"""A job of `srun` fails if that has not begun its step by then: it has died while the job waited."""
+"""How long a job of `srun` waits for `srun` to begin its step. Then the job fails, since `srun` has died while the job
+waited.
+"""
 POLL_INTERVAL_S = 0.05
+"""The interval at which a job that is ending checks whether its processes have ended."""
 LAST_OUTPUT_S = 3
 """How long a job that is being ended waits for `srun` to fetch what its keepers hold."""
 

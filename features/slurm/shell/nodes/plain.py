@@ -1,4 +1,5 @@
-"""Lets an agent start the script of a plain job as its task's main process, in place of `node`.
+"""A shortcut with which an agent starts the script of a simple (plain) Slurm job as its task's main process, in place
+of `node`.
 
     what `node` does                  who does it for a plain job
     variables, directory, streams     the launcher, by the `Shortcut` from here
@@ -36,8 +37,11 @@ from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.values import Command
 
 MAX_REQUEST_BYTES = 16 << 10
+"""The largest `Request` that the agent reads itself."""
 MAX_UNPACKED_BYTES = 256 << 10
+"""The most bytes of the submitter's variables and arguments that the agent unpacks itself."""
 MAX_NAME_BYTES = 1 << 10
+"""The longest name or list of nodes that the agent reads itself."""
 
 _STOP_SCRIPT = f"""[ -p "${SANDBOX}/{sandbox.FOLDER}/control" ] && exit
 true 2>/dev/null >"${SANDBOX}/{sandbox.FOLDER}/{sandbox.STOP_MARK}"
@@ -47,8 +51,9 @@ late_s=$((${{now% *}} - $3))
 [ "${{late_s#-}}" -le {script.LIMIT_TOLERANCE_S} ] && cause='{script.DUE_TO_LIMIT}'
 [ ! -f "$1" ] || printf '%s %s%s ***\\n' "$2" "${{now#* }}" "$cause" >>"$1"
 """
-"""Takes the request for the steps, the file of errors, the start of the line, and the Unix time of the limit. If there
-is a FIFO, `node` runs after all."""
+"""The shell script of the stop hook. Takes the request for the steps, the file of errors, the start of the line, and
+the Unix time of the limit. If there is a FIFO, `node` runs after all.
+"""
 _REQUEST_SCRIPT = f"""folder="${SANDBOX}/{sandbox.FOLDER}"
 for _ in $(seq 100); do
     [ -p "$folder/control" ] && exec printf "$0" >"$folder/control"
@@ -60,12 +65,12 @@ for _ in $(seq 100); do
     sleep 0.1
 done
 exit 1"""
-"""Takes the request as a byte and as a number."""
+"""The shell script that carries out a request of `scancel`. It takes the request as a byte and as a number."""
 _REQUESTS = {sandbox.request_command(request): request for request in range(sandbox.STEPS, 256)}
 
 
 class _Passed(msgspec.Struct):
-    """See `inherited.passed`."""
+    """What a job inherits from its submitter; see `inherited.passed`."""
 
     env: dict[str, str]
     arguments: list[str]

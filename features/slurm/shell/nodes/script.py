@@ -1,4 +1,6 @@
-"""What a job's script gets, and what is said about it, whether `node` starts it or the launcher (`plain`)."""
+"""The environment of a Slurm job's script, and its CANCELLED line, whether `node` starts the script or the launcher
+(`plain`).
+"""
 
 from __future__ import annotations
 
@@ -12,12 +14,12 @@ from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.protocol.environment import OF_THREADS, PYTHON_UNBUFFERED, SANDBOX
 
 BASH_ENV = f'PATH="${SANDBOX}/{sandbox.FOLDER}/bin:$PATH"; unset BASH_ENV\n'.encode()
-"""Puts our commands back on the PATH of a login shell, which /etc/profile replaces."""
+"""The shell code that puts our commands back on the PATH of a login shell, which /etc/profile replaces."""
 DUE_TO_LIMIT = " DUE TO TIME LIMIT"
 LIMIT_TOLERANCE_S = 2
-"""A kill carries no cause, so the time limit is recognised by when it comes."""
+"""How close to the time limit a kill must come to count as due to that limit. A kill carries no cause."""
 UNLIMITED_S = 365 * 86_400
-"""Slurm expects a job without a time limit to end after a year."""
+"""The duration that Slurm assumes for a job without a time limit: a year."""
 _IS_OUR_DEFAULT = re.compile(
     rf"{OF_THREADS}|NODE_RANK|(LOCAL_)?(RANK|WORLD_SIZE)|MASTER_(ADDR|PORT)|PORTS?\d*|GLOO_SOCKET_IFNAME"
     rf"|{PACKED}|{PYTHON_UNBUFFERED}"

@@ -13,10 +13,11 @@ from mesos_actor.isolation.launcher.process_tree import children_of, descendants
 from mesos_actor.isolation.memory_use import read_process_memory
 
 STEP_NUMBER = "MESOS_ACTOR_SLURM_MEASURED"
+"""The variable that holds the number of the step to measure."""
 
 
 class TaskUsage(NamedTuple):
-    """Of one task with its descendants."""
+    """The resources that one task of a step has used, with its descendants."""
 
     rank: int
     pids: list[int]

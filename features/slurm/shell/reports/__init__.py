@@ -1,1 +1,1 @@
-"""The commands that report on efficiency, shares and priorities."""
+"""The Slurm commands that report on efficiency, shares and priorities: `seff`, `sshare` and `sprio`."""

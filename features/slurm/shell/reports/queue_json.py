@@ -1,4 +1,6 @@
-"""`squeue --json`. Unlike the rest, it has the shape of Slurm 26.05, because that is what today's tools read."""
+"""The output of `squeue --json`. Unlike other output, it has the shape of Slurm 26.05, because that is what today's
+tools read.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`seff`: how much of its CPUs and memory a job has used."""
+"""Slurm's command `seff`, which reports how much of its CPUs and memory a job has used."""
 
 from __future__ import annotations
 
@@ -15,9 +15,11 @@ from mesos_actor.features.slurm.shell.formats import duration
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 
 OPTIONS = SEFF
+"""The options that `seff` takes."""
 HISTORY_LAG_S = 5
-"""For this long after a job's end, its use is waited for."""
+"""How long after a job's end `seff` waits for the history to record the job's use."""
 POLL_INTERVAL_S = 0.3
+"""The interval at which the history is polled for the job's use."""
 
 
 def _size(size_bytes: float) -> str:

@@ -1,4 +1,6 @@
-"""`sprio`. The queue is an order and not a sum of factors, so all of a job's priority is listed as fair share."""
+"""Slurm's command `sprio`, which lists the priorities of waiting jobs. The queue is an order and not a sum of factors,
+so all of a job's priority is listed as fair share.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +13,20 @@ from mesos_actor.features.slurm.shell.formats import Field, Format, priority
 from mesos_actor.protocol.errors import NotFound
 
 OPTIONS = SPRIO
+"""The options that `sprio` takes."""
 SHORT = "%.15i %9r %.10Y %.10S %.10F"
+"""The default format."""
 LONG = "%.15i %9r %.8u %.10Y %.10S %.10A %.10B %.10F %.10J %.10P %.10Q %.11N %.20T"
+"""The format of `--long`."""
 NORMALIZED_SHORT = "%.15i %9r %10y %10f"
+"""The format of `--norm`."""
 NORMALIZED_LONG = "%.15i %9r %.8u %10y %10a %10b %10f %10j %10p %10q %20t"
+"""The format of `--norm --long`."""
 _UNUSED_FACTORS = {"A": "AGE", "B": "ASSOC", "J": "JOBSIZE", "P": "PARTITION", "Q": "QOS", "S": "SITE"}
 
 
 def _normalized(entry: ListingEntry) -> str:
-    """1 for the first in the queue."""
+    """Return a job's normalized priority, which is 1 for the first in the queue."""
     return f"{priority(entry) / (entry.place.length + 1):.7f}"
 
 
@@ -45,6 +52,7 @@ FIELDS = [
         for letter, header in _UNUSED_FACTORS.items()
     ),
 ]
+"""The columns that a format of `sprio` can name."""
 
 
 def _default_format(options: Options) -> str:

@@ -1,4 +1,4 @@
-"""`sshare`: the rows of `mesos-actor shares`, with roles as accounts."""
+"""Slurm's command `sshare`, which lists the rows of `mesos-actor shares`, with roles as accounts."""
 
 from __future__ import annotations
 
@@ -18,12 +18,17 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.queue import ShareRow
 
 OPTIONS = SSHARE
+"""The options that `sshare` takes."""
 DEFAULT = "Account,User,RawShares,NormShares,RawUsage,EffectvUsage,FairShare"
+"""The default columns."""
 LONG = "Account,User,RawShares,NormShares,RawUsage,NormUsage,EffectvUsage,FairShare,LevelFS,GrpTRESMins,TRESRunMins"
+"""The columns of `--long`."""
 
 
 class Association(NamedTuple):
-    """A role, or a user in a role. The parts are of the sums over its siblings that the asker may see."""
+    """One line of `sshare`: the fair share of a role, or of a user in a role. The parts are of the sums over its
+    siblings that the asker may see.
+    """
 
     role: str
     user: str
@@ -56,7 +61,7 @@ FIELDS: dict[str, tuple[int, Callable[[Association], object]]] = {
     "LevelFS": (10, lambda line: f"{line.weight_part / line.use_part:f}" if line.use_part else "inf"),
     **{name: (width, lambda _: "") for name, width in SSHARE_EMPTY.items()},
 }
-"""Each with its width, which is negative to align it left."""
+"""The columns of `sshare`, each with its width, which is negative to align it left."""
 
 
 def _use(row: ShareRow) -> float:

@@ -1,4 +1,5 @@
-"""Keeps a link to a keeper going, over as many connections as it takes.
+"""Maintains the link from `srun` to a keeper, the process that runs its command on a node, by reconnecting as often as
+needed.
 
 Inside a job, `srun` never concludes that a node is lost. The master does, and then the job is requeued, which ends
 `srun` by SIGTERM. If `srun` ended first, the script would fail or go on, and that would be the job's result.
@@ -37,14 +38,19 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Connection = SessionConnection | LocalConnection
 LEAST_PAUSE_S = 0.1
+"""The first pause of the exponential back-off between attempts to connect."""
 MOST_PAUSE_S = 2.0
+"""The longest pause between attempts to connect."""
 LOOK_UP_S = 3.0
+"""The timeout for asking the leader where the keeper's task runs."""
 MAX_FAILED_STARTS = 20
-"""That is half a minute, in which an upgrade may be replacing the node's programs."""
+"""The most failed attempts to start the bridge. They take half a minute, in which an upgrade may be replacing the
+node's programs.
+"""
 
 
 class TaskEnded(MesosActorError):
-    """The leader says that the keeper's task no longer runs."""
+    """The error for a keeper whose task no longer runs, according to the leader."""
 
 
 async def race(*coroutines: Coroutine[Any, Any, T]) -> T:
@@ -60,7 +66,9 @@ async def race(*coroutines: Coroutine[Any, Any, T]) -> T:
 
 
 class Attachment:
-    """To the keeper `name` in a task. It gives up after `patience_s` without contact; with 0, never."""
+    """A reconnecting link from `srun` to the keeper `name`, the process that runs its command in a task. It gives up
+    after `patience_s` without contact; with 0, never.
+    """
 
     def __init__(self, client: Client, task: TaskRow, name: str, patience_s: float) -> None:
         self.task = task

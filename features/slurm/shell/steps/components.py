@@ -22,14 +22,16 @@ _OF_THE_WHOLE_STEP = (
 
 
 class Section(NamedTuple):
-    """What stands between two colons."""
+    """One section of a command line `srun A : B`: the options and the command between two colons."""
 
     options: Options
     argv: list[str]
 
 
 class ComponentSection(NamedTuple):
-    """A section on one component. `shape` has the positions of its nodes in the whole job."""
+    """A section of a command line `srun A : B`, placed on one component of a heterogeneous job. `shape` has the
+    positions of its nodes in the whole job.
+    """
 
     section: Section
     shape: StepShape

@@ -14,6 +14,7 @@ from mesos_actor.features.slurm.shell.steps.records import JobStep, parse_step_i
 from mesos_actor.protocol.errors import NotFound
 
 SQUEUE_FORMAT = "%.15i %.8j %.9P %.8u %.9M %N"
+"""The default format of `squeue --steps`."""
 
 
 def _resources(step: JobStep) -> str:
@@ -69,7 +70,7 @@ def script_cells(entry: ListingEntry, steps: Sequence[JobStep], unit: str) -> di
 
 
 def step_cells(step: JobStep, unit: str) -> dict[str, object]:
-    """The same for a numbered step."""
+    """Return the cells of `sacct` in which the line of a numbered step differs from its job's."""
     record = step.record
     total_ms = record.user_ms + record.system_ms
     cells = _shape_cells(step) | {
@@ -124,6 +125,7 @@ SQUEUE_FIELDS = [
     Field[JobStep]("", "ArrayTaskID", "ARRAY_TASK_ID", lambda step: formats.array_task_id(step.entry)),
     *map(formats.constant_field, STEP_CONSTANTS),
 ]
+"""The columns that a format of `squeue --steps` can name."""
 
 
 def print_queue(options: Options, words: Sequence[str]) -> None:

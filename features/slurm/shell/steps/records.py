@@ -20,17 +20,21 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.hosts import HostRow
 
 BATCH = "batch"
+"""The id of the step that stands for a job's script."""
 MAX_JOBS = 2_000
-"""Of one listing, counting each task of an array. Each costs a request to its host."""
+"""The most jobs whose steps one listing reads, counting each task of an array. Each costs a request to its host."""
 MAX_LOG_BYTES = 32 << 20
-"""The end of a log that is read. That is more than Slurm's limit of 40,000 steps."""
+"""How much of the end of a step log is read. That holds more than Slurm's limit of 40,000 steps."""
 PIECE_BYTES = 256 << 10
+"""The size of one read of a step log."""
 READS_AT_ONCE = 8
+"""The most step logs that are read concurrently."""
 SILENCE_S = 3.0
+"""How long a host may take to answer a read before it counts as silent."""
 
 
 class JobStep(NamedTuple):
-    """A step with its job. `step_id` is its number, or BATCH for the script."""
+    """A Slurm step, with the job to which it belongs. `step_id` is its number, or BATCH for the script."""
 
     entry: ListingEntry
     step_id: str
@@ -38,19 +42,19 @@ class JobStep(NamedTuple):
 
     @property
     def id(self) -> str:
-        """`7.0` or `7_3.batch`."""
+        """The step's full id, such as `7.0` or `7_3.batch`."""
         return f"{self.entry.id}.{self.step_id}"
 
     @property
     def elapsed_s(self) -> int:
-        """How long it has run."""
+        """How long the step has run."""
         if not self.record.started_s:
             return 0
         return max(0, (self.record.ended_s or self.entry.job.now_s) - self.record.started_s)
 
 
 class StepId(NamedTuple):
-    """An id as users write it. Without `step_id` it names a job with all its steps."""
+    """The id of a Slurm step as users write it, such as `7.0`. Without `step_id` it names a job with all its steps."""
 
     job: JobId
     step_id: str = ""
@@ -80,7 +84,7 @@ def parse_step_ids(text: str) -> list[StepId]:
 
 
 def has_script(entry: ListingEntry) -> bool:
-    """Whether it has the step BATCH. Of a heterogeneous job, the first component does."""
+    """Whether the job has the step BATCH. Of a heterogeneous job, the first component does."""
     return entry.job.request.is_batch and not entry.job.component
 
 
@@ -116,7 +120,7 @@ def _first_run(entry: ListingEntry) -> TaskAttempt | None:
 
 
 class _LogReader:
-    """A host that was silent once is not asked again."""
+    """A reader of jobs' step logs. A host that was silent once is not asked again."""
 
     def __init__(self, client: Client, agents: Sequence[HostRow]) -> None:
         self._client = client

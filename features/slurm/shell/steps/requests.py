@@ -1,4 +1,4 @@
-"""Short commands on the nodes of a running step: signalling it, and measuring it."""
+"""Short commands that signal or measure a running Slurm step on its nodes."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_OUTPUT_BYTES = 4 << 20
+"""Limit on the output that is read of one command."""
 _SIGNAL_SCRIPT = f"""cd "${SANDBOX}/{sandbox.FOLDER}" || exit
 for _ in $(seq 50); do
     for fifo in "srun-$1" "step-$1"-*; do [ -p "$fifo" ] && exec printf "$0" 1<>"$fifo"; done
     sleep 0.1
 done"""
-"""Takes the request as a byte, and the step's number. A step without a FIFO is about to make one, or has just ended."""
+"""The shell script that signals a step. Takes the request as a byte, and the step's number. A step without a FIFO is
+about to make one, or has just ended.
+"""
 
 
 async def find_tasks(client: Client, step: JobStep) -> list[TaskRow]:

@@ -29,7 +29,9 @@ SECOND_US = 1_000_000
 
 
 class Send(msgspec.Struct, frozen=True, gc=False):
-    """Deliver `message` to the mailbox `to`, at most once; it may be lost on the way to another process."""
+    """An actor's effect that delivers `message` to the mailbox `to`, at most once. The message may be lost on the way
+    to another process.
+    """
 
     to: Address
     message: Message
@@ -43,27 +45,31 @@ class SendAtOnce(msgspec.Struct, frozen=True, gc=False):
 
 
 class SetTimer(msgspec.Struct, frozen=True, gc=False):
-    """Call `on_timer(name)` after `delay_us`. Setting a name again replaces its former deadline."""
+    """An actor's effect that has `on_timer(name)` called after `delay_us`. Setting a name again replaces its former
+    deadline.
+    """
 
     name: str
     delay_us: int
 
 
 class CancelTimer(msgspec.Struct, frozen=True, gc=False):
-    """Cancel the timer `name`, if it is set."""
+    """An actor's effect that cancels the timer `name`, if it is set."""
 
     name: str
 
 
 class Persist(msgspec.Struct, frozen=True, gc=False):
-    """Write `record` under `key` to this actor's durable store, or delete the key if `record` is None."""
+    """An actor's effect that writes `record` under `key` to its durable store, or deletes the key if `record`
+    is None.
+    """
 
     key: str
     record: Record | None
 
 
 class Stop(msgspec.Struct, frozen=True, gc=False):
-    """Stop this actor normally, after all earlier effects are executed. `reason` is logged."""
+    """An effect that stops its actor normally, after all earlier effects are executed. `reason` is logged."""
 
     reason: str = ""
 
@@ -77,14 +83,17 @@ class Log(msgspec.Struct, frozen=True, gc=False):
 
 
 class WatchLink(msgspec.Struct, frozen=True, gc=False):
-    """Open a link to `node` if there is none, so that `on_link_lost` reports its loss even if nothing is ever sent."""
+    """An actor's effect that opens a link to `node` if there is none, so that `on_link_lost` reports the link's loss
+    even if nothing is ever sent.
+    """
 
     node: Node
 
 
 class Spawn(msgspec.Struct, frozen=True, gc=False):
-    """Start the actor `make()` in this process, with the mailbox `name`. It has no durable state. If it fails it is not
-    restarted, and its parent gets ActorFailed. The name can be reused after it has ended."""
+    """An effect that starts the child actor `make()` in this process, with the mailbox `name`. The child has no durable
+    state. If it fails it is not restarted, and its parent gets ActorFailed. The name can be reused after it has ended.
+    """
 
     name: str
     make: Callable[[], ActorLike]
@@ -118,7 +127,7 @@ class Context:
     backlog_us: Callable[[], int] = lambda: 0
     """For how long received messages may have waited for this process. A client's own queue does not count."""
     user_backlog: Callable[[], UserBacklog] = UserBacklog
-    """The clients' own queues."""
+    """The backlog of the clients' messages that wait for this process."""
     principal: Principal = LOCAL
     cause: str = ""
     effects: list[Effect] = field(default_factory=list)
@@ -174,8 +183,9 @@ class ActorLike(Protocol):
 
 
 Guard = Callable[[Context, Address, Any], Any]
-"""Authorizes `(ctx, sender, message)`. Returns the handler's sender argument: the address, or its table entry. None
-means that the sender is not authorized, and the message was refused or logged."""
+"""A function that authorizes a message, given `(ctx, sender, message)`. Returns the handler's sender argument: the
+address, or its table entry. None means that the sender is not authorized, and the message was refused or logged.
+"""
 Handler = Callable[[Any, Context, Any, Any], None]
 H = TypeVar("H", bound=Handler)
 
@@ -218,7 +228,7 @@ class Actor:
     _unguarded: ClassVar[dict[type[Message], Handler]] = {}
     """The handlers that accept any sender. Calling a guard for them would add a tenth to the cost of a message."""
     guards: Mapping[Sender | None, Guard] = {None: anybody, Sender.ANYBODY: anybody, Sender.PORT: from_port}
-    """What checks each kind of sender that a handler can declare."""
+    """The guard for each kind of sender that a handler can declare."""
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -251,10 +261,10 @@ class Actor:
             handler(self, ctx, admitted, message)
 
     def on_timer(self, ctx: Context, name: str) -> None:
-        """A timer set by this incarnation has fired."""
+        """Called when a timer that this incarnation has set fires."""
 
     def on_link_lost(self, ctx: Context, node: Node) -> None:
-        """The link to `node` ended, or its process restarted: messages in flight may be lost."""
+        """Called when the link to `node` has ended, or its process has restarted: messages in flight may be lost."""
 
     def on_stop(self, ctx: Context) -> None:
         """The process is shutting down. Effects requested here are still executed, within the drain limit."""

@@ -124,21 +124,27 @@ from mesos_actor.protocol.task_state import Reason
 from mesos_actor.protocol.validation.task_queue import array_error
 
 GC_TIMER = "gc"
+"""The timer for the garbage collection of old sandboxes."""
 END_TIMER = "end"
+"""The timer with which an exiting agent checks whether its containers have ended."""
 SYNCS_TIMER = "syncs-before-registration"
+"""The timer with which a restarted agent waits for file syncs before it registers."""
 SYNC_POLL_US = 50_000
+"""The interval at which a restarted agent checks whether its file syncs are done."""
 SYNC_POLLS = 40
-"""A slow disk delays the registration by two seconds at most."""
+"""The most checks for file syncs before a registration: a slow disk delays it by two seconds at most."""
 RECOVERY = "recovery"
 """The condition of an agent that has not recovered its containers yet."""
 END_POLL_US = 500_000
+"""The interval at which an exiting agent checks whether its containers have ended."""
 END_POLLS = 120
-"""An agent that must terminate all its tasks before it exits polls every half second, for one minute."""
+"""The most times that an exiting agent checks whether its containers have ended: one minute in all."""
 
 
 class ResultKeeper(Protocol):
-    """The extension that answers Vacate. It knows the sandboxes whose declared files the masters' store lacks, and
-    which of these no user has fetched either."""
+    """The interface of the agent's extension that saves tasks' results when the host is vacated (it answers Vacate). It
+    knows the sandboxes whose declared files the masters' store lacks, and which of these no user has fetched either.
+    """
 
     def unsaved(self) -> Collection[ContainerId]: ...
     def unfetched(self) -> Mapping[ContainerId, FrameworkId]: ...
@@ -411,7 +417,9 @@ class Agent(Actor):
         )
 
     def _has_lost_launcher(self, ctx: Context) -> bool:
-        """A disk that hangs needs no such test, because it holds the registration back by itself."""
+        """Whether the agent has lost its launcher. A disk that hangs needs no such test, because it holds the
+        registration back by itself.
+        """
         of_launcher = (condition for condition in self.conditions.all if condition.kind == LAUNCHER)
         return any(has_lasted_too_long(condition, ctx.now_us) for condition in of_launcher)
 
@@ -520,7 +528,7 @@ class Agent(Actor):
 
     @handles(ReportCondition, sender=Sender.PORT)
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:
-        """A port reports or clears a problem with this host."""
+        """Handle a port's report that sets or clears a problem with this host."""
         had_old_launcher = self._has_old_launcher()
         self.conditions.apply_report(ctx, message)
         is_known = self.registration.connected or self.registration.is_searching
@@ -561,7 +569,7 @@ class Agent(Actor):
 
     @handles(RecallTasks, sender=Sender.LEADER)
     def on_recall_tasks(self, ctx: Context, sender: Address, message: RecallTasks) -> None:
-        """A new leader requests the tasks that ended here before its term."""
+        """Send a new leader the tasks that ended here before its term."""
         tasks, before = self.workload.ended.before(message.before)
         ctx.send(sender, RecalledTasks(self.registration.agent_id, tasks, before, ctx.now_us))
 
@@ -608,7 +616,7 @@ class Agent(Actor):
 
     @handles(ContainerFailed, sender=Sender.PORT)
     def on_container_failed(self, ctx: Context, _sender: Address, message: ContainerFailed) -> None:
-        """The command never ran."""
+        """Handle a container whose command never ran."""
         if message.text.startswith("user: "):  # accounts differ between hosts, and the port does not know our name
             message = replace(message, text=message.text.replace("this host", f"the host {self.settings.hostname}"))
         if message.reason in ("full", "fetch-full"):

@@ -1,4 +1,6 @@
-"""What the project's own schedulers need beyond `Framework`. None of it is public, so authors can use these names."""
+"""The base class of the project's own schedulers, with what they need beyond `Framework`. None of it is public, so
+authors can use these names.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,9 @@ class BuiltInFramework(Framework):
     extra_post_capacity: int = 0
     """How many more values than usual may wait after `post`, for a class that has its own limit on them."""
     addition: str = ""
-    """A key of its job that is new in this release. The leader then refuses it until the upgrade is finished."""
+    """A key of the framework's job that is new in this release. The leader then refuses it until the upgrade is
+    finished.
+    """
 
     @property
     def is_away(self) -> bool:
@@ -37,7 +41,8 @@ class BuiltInFramework(Framework):
         return bool(self.framework_id) and not self.connected
 
     def on_fetching(self, task_ids: Sequence[TaskId], text: str, is_advancing: bool) -> None:
-        """Tasks have waited some seconds for their image, a download or their workdir. Repeated while they wait.
+        """Called when tasks have waited some seconds for their image, a download or their workdir, and again while they
+        wait.
 
         Args:
             task_ids: The tasks, which are on one host and still STAGING.
@@ -136,8 +141,9 @@ class BuiltInFramework(Framework):
     def request_demand(
         self, demands: Iterable[Demand], kept_rooms: Iterable[KeptRoom] = (), identities: Identities | None = None
     ) -> None:
-        """Also declare the capacity of instances that are down, and the instances' identities. Only a submitted service
-        can."""
+        """Declare the demand, and also the capacity of instances that are down and the instances' identities. Only a
+        submitted service can.
+        """
         self._driving().request_demand(tuple(demands), tuple(kept_rooms), identities)
 
     def post_beyond_limit(self, value: Any) -> None:

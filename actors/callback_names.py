@@ -1,4 +1,6 @@
-"""Finds an author's callbacks that would never run, and attributes whose names the library needs."""
+"""Checks of a user's `Framework` or `Executor` class: finds callbacks that would never run, and attributes whose names
+the library needs.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,9 @@ SIMILARITY = 0.75
 
 
 class _Provided:
-    """Refuses assignments. It has no `__get__`, so a read finds the value in the instance at the usual speed."""
+    """A descriptor that refuses assignments. It has no `__get__`, so a read finds the value in the instance at the
+    usual speed.
+    """
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name

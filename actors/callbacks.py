@@ -25,7 +25,7 @@ MAX_POSTED = 100_000
 """Limit on queued posted values. Beyond it `post` raises LocalError instead of dropping a value silently."""
 
 POSTED_A_TURN = 64
-"""Posted values handled before the event loop polls its sockets again."""
+"""The most posted values that are handled before the event loop polls its sockets again."""
 
 MAX_DELAY_S = 100 * 365 * 86_400.0
 """The longest delay of an author's timer; a longer or infinite delay is treated as a mistake."""
@@ -34,10 +34,13 @@ AUTHORS_TIMER = "user/"
 """Prefix of the author's timer names, so that they never collide with the driver's."""
 
 POSTED_TIMER = "posted"
+"""The timer that delivers the posted values that are left for the next turn."""
 
 
 class CallbackHost(Protocol):
-    """Environment hooks: a real process times callbacks and checks threads; a simulation need not."""
+    """The hooks through which a driver runs a user's callbacks. A real process times the callbacks and checks threads;
+    a simulation need not.
+    """
 
     def call(self, name: str, callback: Callable[[], None]) -> None:
         """Run the author's callback `name`, and propagate any exception."""
@@ -54,7 +57,9 @@ class CallbackHost(Protocol):
 
 
 class QuietHost:
-    """The host of a driver without a loop: it measures nothing, and posted values wait for the actor's next event."""
+    """A `CallbackHost` for a driver without an event loop: it measures nothing, and posted values wait for the actor's
+    next event.
+    """
 
     def call(self, name: str, callback: Callable[[], None]) -> None:
         callback()
@@ -70,13 +75,17 @@ class QuietHost:
 
 
 class StopRequest(NamedTuple):
-    """Posted by the host, not by authors: end the run as `stop` would."""
+    """A value that the hosting process posts to a framework or executor, to end its run as `stop` would. Authors do not
+    post it.
+    """
 
     failover: bool = False
 
 
 class Callbacks:
-    """Base of the classes that authors subclass. `__new__` sets the attributes, so `super().__init__()` is optional."""
+    """The base of `Framework` and `Executor`, with timers, a clock and posted values. `__new__` sets the attributes, so
+    `super().__init__()` is optional.
+    """
 
     # These names are long, so that an author's own `_host` or `_driver` stays the author's.
     _callback_driver: CallbackActor | None
@@ -265,10 +274,10 @@ class CallbackActor(Actor):
 
     @handles(Posted, sender=Sender.PORT)
     def on_posted(self, ctx: Context, sender: Address, message: Posted) -> None:
-        """Only wakes the actor: posted values are delivered after every event."""
+        """Wake the actor, and do nothing else: posted values are delivered after every event."""
 
     def _deliver_posted(self, ctx: Context, value: Any) -> bool:
-        """Returns False if the run has ended."""
+        """Pass one posted value to the author. Returns False if the run has ended."""
         return self.call(ctx, "on_posted", value)
 
     def _drain(self, ctx: Context) -> None:

@@ -111,7 +111,7 @@ def marked(kind: type) -> Iterator[tuple[str, Any]]:
 
 
 class Extensions:
-    """The extensions of one actor, in the order of their creation."""
+    """The parts that features have added to one master or agent, in the order of their creation."""
 
     def __init__(self) -> None:
         self.parts: list[object] = []

@@ -29,7 +29,7 @@ def bounded(conditions: tuple[Condition, ...]) -> tuple[Condition, ...]:
 
 
 def lasting(since_us: int, now_us: int) -> str:
-    """`for 12 s`, in the largest unit."""
+    """Return how long a condition has lasted, in the largest unit: `for 12 s`."""
     seconds = max(0, now_us - since_us) // 1_000_000
     size, unit = next((pair for pair in _UNITS if seconds >= pair[0]), _UNITS[-1])
     return f"for {seconds // size} {unit}"
@@ -45,7 +45,7 @@ def obstacles(conditions: Iterable[Condition], now_us: int) -> str:
 
 
 class Conditions:
-    """The conditions of one agent. `tell(ctx)` is called after each change."""
+    """The current problems (conditions) of one agent. `tell(ctx)` is called after each change."""
 
     def __init__(self, tell: Callable[[Context], None]) -> None:
         self._tell = tell

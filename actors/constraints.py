@@ -44,13 +44,15 @@ if TYPE_CHECKING:
 RELEASE = "mesos-actor"
 """The name under which constraints find a host's release."""
 MAX_PATTERN_CHARS = 256
+"""The longest regular expression in a constraint."""
 MAX_PROGRAM_SIZE = 300
 """Limit on RE2's instructions, and so on its steps for each byte of text (Mesos: 100)."""
 MAX_MEMORY_BYTES = 16 << 10
 """Limit on one compiled expression (Mesos: 4 KiB)."""
 MAX_CACHED = 1_000
+"""The size of this module's LRU caches."""
 MAX_TEXT_CHARS = 1_000
-"""Longer constraints are refused."""
+"""The longest text of a constraint; longer ones are refused."""
 _COMPARISON = re.compile(r"([^=!~]*)(==|!=|=~|!~)\s*(.*)", re.DOTALL)
 _NUMBER = re.compile(r"-?[0-9]+(?:\.[0-9]+)?")
 _MINIMUM = re.compile(rf"([^:=!~>]*)>=\s*({_NUMBER.pattern})")
@@ -64,7 +66,7 @@ _FIX = (
 MAX_CONSTRAINTS = 100
 """Limit on the constraints of one spec."""
 Site = dict[str, str]
-"""All that constraints can name of an agent: its attributes, `hostname`, `agent`, `isolation` and RELEASE."""
+"""A host as constraints see it: its attributes, `hostname`, `agent`, `isolation` and RELEASE."""
 
 
 @lru_cache(MAX_CACHED)
@@ -92,8 +94,9 @@ def matcher(pattern: str) -> Callable[[str], bool]:
 
 
 def _matcher_without_re2(pattern: str) -> Callable[[str], bool]:
-    """For a client, which matches only its own patterns. Python's engine can take exponential time, so no master starts
-    without RE2. The master still refuses what RE2 does not accept."""
+    """Compile a pattern with Python's engine, for a client, which matches only its own patterns. Python's engine can
+    take exponential time, so no master starts without RE2. The master still refuses what RE2 does not accept.
+    """
     advice = "for all of RE2's syntax, run: pip install google-re2"
     if re.search(r"\[:\^?[a-z]+:\]|\{,", pattern):
         raise InvalidInput(f"Python reads [:class:] and {{,n}} in another way than the masters do; {advice}")
@@ -119,7 +122,7 @@ def site_of(offer: Offer) -> Site:
 
 
 def site_of_row(host: HostRow) -> Site:
-    """Like `site_of`, for a row of the query `agents`."""
+    """Return a host's site (its attributes for constraints), given a row of the query `agents`."""
     built_in = built_in_attributes(host["hostname"], host["agent_id"], host["isolation"], host["release"])
     return host["attributes"] | built_in
 
@@ -130,6 +133,8 @@ def built_in_attributes(hostname: str, agent_id: str, isolation: str, release: s
 
 
 class Operator(enum.StrEnum):
+    """The operators of placement constraints."""
+
     EQUALS = "=="
     DIFFERS = "!="
     MATCHES = "=~"
@@ -144,7 +149,7 @@ class Operator(enum.StrEnum):
 
 
 class Constraint(msgspec.Struct, frozen=True):
-    """One constraint; `parse_constraint` makes it."""
+    """One placement constraint on a host's attribute; `parse_constraint` makes it."""
 
     name: str
     """An attribute, or `hostname`, `agent`, `isolation`."""
@@ -214,7 +219,7 @@ class Constraint(msgspec.Struct, frozen=True):
 
 
 def is_one_per_agent(constraint: Constraint) -> bool:
-    """Whether it is `hostname:UNIQUE` or `agent:UNIQUE`."""
+    """Whether the constraint is `hostname:UNIQUE` or `agent:UNIQUE`."""
     return constraint.operator is Operator.UNIQUE and constraint.name in ("hostname", "agent")
 
 

@@ -37,7 +37,7 @@ class Endpoint(msgspec.Struct, frozen=True):
         return " ".join((self.host, *(str(port.number) for port in self.ports)))
 
     def facts(self) -> dict[str, Any]:
-        """What variables and templates see of it."""
+        """The endpoint's fields as variables and templates see them."""
         ports = {port.name: port.number for port in self.ports}
         first = {"port": self.ports[0].number} if self.ports else {}
         names = {"task": self.task_id, "index": self.index}

@@ -55,6 +55,7 @@ RECOVERY_TIMEOUT_US = 900 * SECOND_US
 UPDATE_RETRY_US = 5 * SECOND_US
 """The first retry interval of unacknowledged updates, then doubled. After a lost link they are resent sooner."""
 UPDATE_RETRY_MAX_US = 60 * SECOND_US
+"""The longest retry interval of unacknowledged updates."""
 STOP_LINGER_US = 3 * SECOND_US
 """How long `stop` waits for the agent to persist the last updates."""
 GRACE_PERMILLE = 800
@@ -72,7 +73,7 @@ GRACE_TIMER = "grace:"
 
 
 class _Returned(NamedTuple):
-    """Posted by a task's thread."""
+    """The result of `run_task`, which a task's thread posts."""
 
     task: Task
     data: bytes = b""
@@ -80,7 +81,8 @@ class _Returned(NamedTuple):
 
 
 class Executor(Callbacks):
-    """Runs tasks. A callback that raises ends the process with that exception, and with it all its tasks.
+    """The base class of custom executors: programs that an agent starts to run a framework's tasks. A callback that
+    raises ends the process with that exception, and with it all its tasks.
 
     Example:
         class Upper(Executor):
@@ -234,7 +236,7 @@ class Executor(Callbacks):
 
 
 class ExecutorActor(CallbackActor):
-    """Runs `executor` under the agent with the mailbox `agent`.
+    """The executor driver: an actor that calls `executor`'s callbacks and talks to the agent at the mailbox `agent`.
 
     Args:
         executor: The instance whose callbacks it calls.
@@ -316,7 +318,7 @@ class ExecutorActor(CallbackActor):
 
     @handles(ReconcileExecutor, sender=Sender.AGENT)
     def on_reconcile(self, ctx: Context, sender: Address, message: ReconcileExecutor) -> None:
-        """The agent is missing an update: report our state, so that it resends the orders that we missed."""
+        """The agent is missing an update: report our state, so that it resends the requests that we missed."""
         if not self._is_stopping():
             self._register(ctx)
 
@@ -338,7 +340,7 @@ class ExecutorActor(CallbackActor):
 
     @handles(LaunchTasks, sender=Sender.AGENT)
     def on_launch(self, ctx: Context, sender: Address, message: LaunchTasks) -> None:
-        """A task that is delivered again is not run again.
+        """Pass new tasks to the author. A task that is delivered again is not run again.
 
         Tasks that arrive before the first `ExecutorRegistered` are ignored, because the author does not know its `data`
         yet. The agent delivers them again with its answer to the next registration.
@@ -359,7 +361,7 @@ class ExecutorActor(CallbackActor):
 
     @handles(KillExecutorTask, sender=Sender.AGENT)
     def on_kill(self, ctx: Context, sender: Address, message: KillExecutorTask) -> None:
-        """A repeated kill reaches the author only if it shortens the grace period."""
+        """Pass a kill to the author. A repeated kill is passed on only if it shortens the grace period."""
         task_id = message.task_id
         grace_ms = max(0, message.grace_ms)
         if task_id not in self.tasks:
@@ -388,14 +390,14 @@ class ExecutorActor(CallbackActor):
     # -- blocking work ----------------------------------------------------------------------------------------------
 
     def start_thread(self, task: Task) -> None:
-        """See `Executor.on_launch`."""
+        """Start `run_task` for the task in a thread; see `Executor.on_launch`."""
         self.update(Status(task.task_id, TaskState.RUNNING, Source.EXECUTOR))
         self._in_threads[task.task_id] = task
         self.author._wanted_tasks[task.task_id] = task
         self.author._callback_host.start_thread(lambda: _run_task(self.author, task))
 
     def kill(self, task_id: TaskId, grace_s: float) -> None:
-        """See `Executor.on_kill`."""
+        """Kill a task in the default way; see `Executor.on_kill`."""
         if task_id in self._in_threads:
             self.author._wanted_tasks.pop(task_id, None)
             self.ctx.set_timer(GRACE_TIMER + task_id, round(grace_s * SECOND_US))
@@ -422,7 +424,7 @@ class ExecutorActor(CallbackActor):
     # -- updates ----------------------------------------------------------------------------------------------------
 
     def update(self, status: Status) -> None:
-        """See `Executor.update`."""
+        """Send a status update; see `Executor.update`."""
         self._check_running()
         if status.task_id not in self.tasks:
             raise LocalError(f"update: task {status.task_id!r} is not here, or a terminal state was reported already")
@@ -485,14 +487,14 @@ class ExecutorActor(CallbackActor):
     # -- the rest ---------------------------------------------------------------------------------------------------
 
     def message(self, data: bytes) -> None:
-        """See `Executor.message`."""
+        """Send bytes to the framework; see `Executor.message`."""
         self._check_running()
         author = self.author
         if self.connected:
             self.ctx.send(self.agent, FromExecutor(author.framework_id, author.agent_id, author.executor_id, data))
 
     def stop(self) -> None:
-        """See `Executor.stop`."""
+        """End the executor's run; see `Executor.stop`."""
         self._check_running()
         self._stop(self.ctx)
 
@@ -538,7 +540,7 @@ class ExecutorActor(CallbackActor):
 
 
 def _run_task(author: Executor, task: Task) -> None:
-    """Runs in the task's thread."""
+    """Call the author's `run_task`, in the task's thread."""
     try:
         data = author.run_task(task)
         if not isinstance(data, bytes | None):

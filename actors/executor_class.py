@@ -29,14 +29,14 @@ from mesos_actor.protocol.validation.workdirs import WORKDIRS_LABEL
 
 
 class _Binding(NamedTuple):
-    """What is known of an executor only in one run of a framework."""
+    """The state of an executor class that holds for only one run of a framework."""
 
     info: ExecutorInfo
     role: Role
 
 
 class ExecutorClass(ABC):
-    """The base of `PythonExecutor`."""
+    """An executor that a framework supplies as a Python class; the base of `PythonExecutor`."""
 
     def __init__(self, kind: type[Executor], resources: Resources, data: bytes, surroundings: Command) -> None:
         if not (isinstance(kind, type) and issubclass(kind, Executor)):

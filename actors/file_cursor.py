@@ -17,12 +17,13 @@ from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.resources.text import size_text
 
 MIN_POLL_S = 0.05
+"""The shortest pause between two reads of a file that does not grow."""
 MAX_POLL_S = 1.0
-"""Bounds of the pause between two reads of a file that does not grow."""
+"""The longest pause between two reads of a file that does not grow."""
 
 
 class Piece(NamedTuple):
-    """What one read has brought."""
+    """The bytes that one read of a sandbox file has returned."""
 
     data: bytes = b""
     skipped_bytes: int = 0
@@ -34,7 +35,9 @@ class Piece(NamedTuple):
 
 
 class FileCursor:
-    """A position in a file. Read at `offset_bytes`, and pass the answer to `advance`."""
+    """A reader's position in a sandbox file that may grow, be rotated or be truncated. Read at `offset_bytes`, and pass
+    the answer to `advance`.
+    """
 
     def __init__(self, offset_bytes: int = 0) -> None:
         self.offset_bytes = offset_bytes
@@ -65,8 +68,9 @@ class FileCursor:
         return self._size_bytes - self.offset_bytes
 
     def next_range(self, ahead_bytes: int, piece_bytes: int) -> range:
-        """Return what to read after the `ahead_bytes` that are asked for already; empty if the file is not known to
-        have more. Such a read is of use only if it begins at the cursor when its turn comes."""
+        """Return the range to read after the `ahead_bytes` that are requested already; empty if the file is not known
+        to have more. That read is of use only if it begins at the cursor when its turn comes.
+        """
         begin = self.offset_bytes + ahead_bytes
         return range(begin, min(begin + piece_bytes, self._size_bytes)) if self.offset_bytes >= 0 else range(0)
 

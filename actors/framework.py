@@ -1,4 +1,5 @@
-"""A framework: a scheduler that receives offers, launches tasks on them, and hears what becomes of the tasks.
+"""The base class of frameworks: schedulers that receive offers, launch tasks on them, and get the tasks' status
+updates.
 
 Subclass `Framework`, and override the `on_…` callbacks. They are synchronous, run one at a time, and do no I/O. So the
 same class runs on a cluster (`mesos_actor.run`, `mesos_actor.running`) and in the simulator. The actor that calls them
@@ -108,7 +109,9 @@ class KnownTask(NamedTuple):
 
 
 class SchedulingActions(Protocol):
-    """The actions that the driver provides; see the methods of `Framework` with the same names."""
+    """The interface of the driver's actions, such as accept and kill. The methods of `Framework` with the same names
+    describe them.
+    """
 
     def accept(
         self,
@@ -156,7 +159,8 @@ class SchedulingActions(Protocol):
 
 
 class Framework(Callbacks):
-    """A scheduler. Attributes configure its subscription; set them on the class or the instance before the run.
+    """The base class of a scheduler, which receives resource offers and launches tasks. Attributes configure its
+    subscription; set them on the class or the instance before the run.
 
     A callback that raises ends the run with that exception, and none of that callback's actions take effect.
     Creating an instance raises LocalError if a callback is misspelt or `async def`. LocalError is also raised if an

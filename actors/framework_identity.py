@@ -1,4 +1,6 @@
-"""How a framework presents itself to the master. A client that only submits a job needs this, and no `Framework`."""
+"""The attributes with which a framework subscribes to the master. A client that only submits a job needs this, and no
+`Framework`.
+"""
 
 from __future__ import annotations
 

@@ -20,20 +20,24 @@ MAX_PAUSE_US = 15_000_000
 """The longest pause between two attempts (Mesos: 1 min; shorter here because the framework's user is waiting)."""
 
 FIRST_RETRY_US = 200_000
+"""The first limit on the pause after a "no leader" reply: an election takes a fraction of a second."""
 MAX_RETRY_US = 2_000_000
-"""Initial and final limit on the pause after a "no leader" reply: an election takes a fraction of a second."""
+"""The final limit on the pause after a "no leader" reply."""
 
 PATIENCE = 3
-"""Timeouts tolerated from a master that others name as leader, before the next one is tried. Such a master is only
-busy: if it had died, its link would have broken. A master with a broken link gets no extra attempts: the others name it
-until they notice, and a connection attempt takes longer to fail than all these timeouts together."""
+"""The most timeouts that are tolerated from a master that others name as leader, before the next master is tried. Such
+a master is only busy: if it had died, its link would have broken. A master with a broken link gets no extra attempts:
+the others name it until they notice, and a connection attempt takes longer to fail than all these timeouts together.
+"""
 
 MAX_HINTS = 4
 """Limit on consecutive hints followed without a pause, in case two masters redirect to each other."""
 
 
 class LeaderSearch:
-    """`current` is the master to ask now. If `masters` is a KnownMasters, the search follows its changes."""
+    """The state of a search for the leading master. `current` is the master to ask now. If `masters` is a KnownMasters,
+    the search follows its changes.
+    """
 
     def __init__(self, masters: Sequence[Address]) -> None:
         if not masters:
@@ -95,7 +99,9 @@ class LeaderSearch:
         self.current = self.masters[self._index]
 
     def follow(self, leader: Address) -> bool:
-        """A master named `leader`. True: ask it at once; False: wait for the pause to end, then go on."""
+        """Follow a redirect to `leader`. Returns True if it should be asked at once, and False if the pause must end
+        first.
+        """
         lost = leader == self._lost
         if not leader or (lost and self._passed_over) or self._hints >= MAX_HINTS:
             return False

@@ -68,7 +68,7 @@ LIVE = {
         "update_retry_ms",
     ),
 }
-"""Actor -> the fields of its settings that it applies while it runs."""
+"""For each actor, the fields of its settings that can change while it runs."""
 
 
 def apply_settings(ctx: Context, old: MasterSettings | AgentSettings, message: ApplySettings, *owners: object) -> None:

@@ -83,14 +83,20 @@ from mesos_actor.protocol.senders import Sender
 ASK_REGISTRY_US = SECOND_US
 """Interval at which a master polls a registry that has not replied yet."""
 ASK_TIMER = "ask-registry"
+"""The timer that polls a registry that has not replied yet."""
 LOAD_TIMER = "load-term"
+"""The timer that loads the next chunk of a new term's records."""
 LOAD_STEPS = 400
+"""The steps in one chunk when a new leader loads the registry's records."""
 LOAD_PAUSE_US = 1_000
-"""A long queue is loaded in chunks. In one turn it would hold up Raft's heartbeats, and each leader be deposed."""
+"""The pause between two chunks when a new leader loads its records. Loading a long queue in one turn would hold up
+Raft's heartbeats, and each leader would be deposed.
+"""
 MAX_DEFERRED = 1_000
+"""The most local messages that are kept while a term loads; the oldest is dropped."""
 
 _DEFERRED = (ApplySettings, KeysChanged, ReportCondition, Followers)
-"""What the ports of its own process tell a master, and must not be lost while it loads a term."""
+"""The messages from a master's own ports that must not be lost while it loads a term."""
 
 
 class _Loading:
@@ -101,7 +107,7 @@ class _Loading:
         # The effects are set aside, so that no timer fires and no peer hears of a term that is half loaded.
         self.ctx = dataclasses.replace(ctx, effects=[])
         self.deferred: deque[tuple[Address, Message]] = deque(maxlen=MAX_DEFERRED)
-        """News from this process that the term must not miss."""
+        """The messages from this process's ports that the new term must not miss."""
         self.records = message.records
         self._steps = term.load(self.ctx, message)
 

@@ -169,7 +169,7 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     image_types: tuple[str, ...] = ()
     """The built-in containerizers that the agent has for images, the preferred one first. The daemon fills them in."""
     ephemeral: bool = False
-    """As in AgentInfo."""
+    """Whether the agent is ephemeral, as in AgentInfo."""
     ends_us: int = 0
     """When an ephemeral agent must have left; 0: no end."""
     idle_exit_ms: int = 0

@@ -10,11 +10,13 @@ from mesos_actor.protocol.ownership import DRAIN, PREEMPTION, SHUTDOWN, VOLUME_M
 from mesos_actor.protocol.task_state import TaskState
 
 Change = tuple[int, str, str, str]
-"""The fields of `NamedChange`. Histories hold plain tuples, as on the wire, since those are much quicker to make."""
+"""One state change of a task, as a tuple of the fields of `NamedChange`. Histories hold plain tuples, as on the wire,
+since those are much quicker to make.
+"""
 
 
 class NamedChange(NamedTuple):
-    """A `Change`, for reading."""
+    """One state change in a task's history, with named fields."""
 
     time_us: int
     state: str
@@ -24,15 +26,16 @@ class NamedChange(NamedTuple):
 
 
 MAX_HISTORY = 20
-"""Changes remembered for a task: the first and the newest ones."""
+"""The most state changes that are remembered for a task: the first and the newest ones."""
 MAX_TEXT = 500
-"""Characters of a message kept in histories."""
+"""The most characters of a message that a task's history keeps."""
 EVICTIONS: dict[str, str] = {
     DRAIN: "killed because its agent is draining",
     SHUTDOWN: "killed because its host was stopped",
     VOLUME_MOVE: "killed because its volume is being moved",
     PREEMPTION: "preempted (CONTAINER_PREEMPTED): other tasks have a stronger claim to its resources",
 }
+"""The status message for each cause for which the cluster itself kills a task."""
 
 
 def note(history: list[Change], time_us: int, state: str, reason: str, message: str) -> None:
@@ -69,7 +72,9 @@ def with_killer(message: str, principal: str) -> str:
 
 
 BRIEF_CHANGES = 4
+"""The most state changes in a shortened history."""
 BRIEF_TEXT = 100
+"""The most characters of a message in a shortened history."""
 
 
 def brief(history: Sequence[Change]) -> tuple[Change, ...]:

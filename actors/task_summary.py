@@ -1,4 +1,4 @@
-"""What a master keeps of a task's definition, and agents report again to a new leader."""
+"""The summary of a task's definition that a master keeps, and that agents report again to a new leader."""
 
 from __future__ import annotations
 

@@ -12,20 +12,22 @@ from __future__ import annotations
 from typing import NamedTuple
 
 MIN_STEP_US = 2_000_000
-"""A smaller difference between the two clocks is not taken for a step."""
+"""The least difference between the wall clock and the monotonic clock that counts as a step of the wall clock."""
 MAX_PERIODS = 100
-"""The times of older periods are converted like those of the oldest that is kept."""
+"""The most periods that are kept. Older times are converted like those of the oldest kept period."""
 
 
 class Period(NamedTuple):
-    """From the process's time `since_us` on, the wall clock is ahead by `ahead_us`."""
+    """A span of time with a constant clock offset: from the process's time `since_us` on, the wall clock is ahead by
+    `ahead_us`.
+    """
 
     since_us: int
     ahead_us: int
 
 
 class WallClock(NamedTuple):
-    """What a process knows of its host's wall clock. The default is a clock that was never set."""
+    """The offsets between a process's own time and its host's wall clock. The default is a clock that was never set."""
 
     origin_us: int = 0
     """The process's time at which the monotonic clock was 0; 0 if unknown. Two processes of one boot differ in it by

@@ -49,7 +49,9 @@ Write = tuple[str, str, Record | None]
 
 
 class Spec(msgspec.Struct, frozen=True):
-    """Describes how to create an actor. `factory` is called at each restart and must return a new instance."""
+    """The specification from which the runtime creates an actor. `factory` is called at each restart and must return a
+    new instance.
+    """
 
     name: str
     factory: Factory
@@ -81,7 +83,9 @@ class Cell:
 
 
 class ActorSystem(ABC):
-    """The actors of one process. The module docstring lists the guarantees."""
+    """The abstract base of the real and the simulated runtime, which manages the actors of one process. The module
+    docstring lists the guarantees.
+    """
 
     def __init__(self, supervisor: Supervisor) -> None:
         self.supervisor = supervisor
@@ -114,19 +118,19 @@ class ActorSystem(ABC):
     def _node(self) -> Node: ...
 
     def wall_clock(self) -> WallClock:
-        """See Context.wall_clock."""
+        """Return the process's view of the wall clock; see Context.wall_clock."""
         return WallClock()
 
     def _origin_of(self, node: Node) -> str:
-        """See Context.origin_of."""
+        """Return the IP address from which a node is connected; see Context.origin_of."""
         return ""
 
     def _backlog_us(self) -> int:
-        """See Context.backlog_us."""
+        """Return how long received messages may have waited; see Context.backlog_us."""
         return 0
 
     def _user_backlog(self) -> UserBacklog:
-        """See Context.user_backlog."""
+        """Return the backlog of clients' messages; see Context.user_backlog."""
         return UserBacklog()
 
     @abstractmethod

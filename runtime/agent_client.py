@@ -41,9 +41,11 @@ if TYPE_CHECKING:
 
 
 MAX_SILENCES = 3
-"""A client with a failover timeout asks a silent agent so often. After a short outage, two requests can be lost."""
+"""How often a client with a failover timeout asks a silent agent. After a short outage, two requests can be lost."""
 START_POLL_S = 0.2
+"""The interval at which a client checks whether a task has started."""
 OUTAGE_POLL_S = 0.5
+"""The pause between two attempts while an agent does not answer."""
 
 Answer = TypeVar("Answer", FileData, FileList)
 Request = TypeVar("Request", bound=ReadFile | ListFiles)
@@ -61,12 +63,12 @@ def not_started_text(task_id: str) -> str:
 
 
 class ResultLost(NotFound):
-    """A task's host has left or has removed the sandbox, and the masters have no copy of the file."""
+    """The error for a file whose host has left or has removed the sandbox, and of which the masters have no copy."""
 
 
 class SandboxClient:
-    """The sandbox of `task`, a row of the query `tasks`. Raises NotFound if the sandbox or a path does not exist,
-    Unavailable if the agent does not answer, and MesosActorError if the agent refuses.
+    """A client that reads and lists the sandbox of `task`, a row of the query `tasks`. Raises NotFound if the sandbox
+    or a path does not exist, Unavailable if the agent does not answer, and MesosActorError if the agent refuses.
 
     A stream that the task has written directly to a file is read from that file. A server that reads for somebody
     else forbids that by `has_local_files`.
@@ -92,7 +94,7 @@ class SandboxClient:
 
     @property
     def flow(self) -> Flow:
-        """The flow from whoever has the files."""
+        """The flow control for the agent or master that has the files."""
         if self._is_saved:
             return self.client.downloads.of(self.client.known_leader, STORE_WINDOW_BYTES)
         return self.client.downloads.of(self._task["agent_address"])
@@ -184,7 +186,9 @@ class SandboxClient:
                     yield asked, error
 
     async def _why_removed(self) -> str:
-        """An agent forgets a job's owner after the job's last sandbox, and then refuses even the owner's reads."""
+        """Find out why the sandbox was removed. An agent forgets a job's owner after the job's last sandbox, and then
+        refuses even the owner's reads.
+        """
         agent = self._task["agent_address"]
         if not agent or self._task["state"] not in TERMINAL:
             return ""
@@ -240,7 +244,7 @@ class SandboxClient:
         return answer if isinstance(answer, FileData | FileList) and answer.problem != "not-saved" else None
 
     async def _ask_agent(self, request: ReadFile | ListFiles) -> Message | None:
-        """Return None if the agent has left the cluster."""
+        """Send a request to the task's agent. Returns None if the agent has left the cluster."""
         agent = self._task["agent_address"]
         timeout_s = self.client.timeout_s
         flow = self.client.downloads.of(agent)
@@ -284,18 +288,18 @@ class SandboxClient:
         return answer
 
     def _warn(self, warning: str) -> None:
-        """A server stays silent, since its notices would reach its log and not its reader."""
+        """Show a warning. A server stays silent, since its notices would reach its log and not its reader."""
         if warning and warning not in self.client.told_warnings and self._has_local_files:
             self.client.told_warnings.append(warning)
             tell(f"{self.task_id}: {warning}")
 
     def read_request(self, path: str, offset_bytes: int, length_bytes: int, others: tuple[str, ...] = ()) -> ReadFile:
-        """Return a request for `ask_each`."""
+        """Return a request to read a file, for `ask_each`."""
         where = self._task["container_id"], self.framework_id, path
         return ReadFile(*where, offset_bytes, length_bytes, new_id(), agent_id=self._task["agent_id"], others=others)
 
     def list_request(self, path: str, after: str = "") -> ListFiles:
-        """Return a request for `ask_each`."""
+        """Return a request to list a directory, for `ask_each`."""
         return ListFiles(new_id(), self.framework_id, self._task["container_id"], path, after, self._task["agent_id"])
 
     async def await_start(self) -> None:
@@ -468,7 +472,9 @@ async def read_usage(client: Client, agent: Address) -> list[JsonObject] | None:
 
 
 class AgentRefused(MesosActorError):
-    """An agent has refused a session's request. `reason` is that of the message Refused, such as `full`."""
+    """The error for a session's request that an agent has refused. `reason` is that of the message Refused, such as
+    `full`.
+    """
 
     def __init__(self, text: str, reason: str = "") -> None:
         super().__init__(text)

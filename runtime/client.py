@@ -62,20 +62,27 @@ Match = dict[str, str] | None
 """The values that the keys of a query's rows must have."""
 
 ASK_FIRST_S = 0.3
+"""The timeout of the first attempt at each master. After a timeout, the same or the next master is tried."""
 ASK_AGAIN_S = 1.0
+"""The initial timeout of later attempts at a master."""
 MAX_ASK_AGAIN_S = 4.0
-"""Timeouts of the first and of later attempts. After a timeout, the same or the next master is tried. A master that is
-there and stays silent gets ever more time. It gets no copy of a request in its queue (UnansweredRequests)."""
+"""The longest timeout of an attempt. A master that is there and stays silent gets ever more time. It gets no copy of a
+request in its queue (UnansweredRequests).
+"""
 LOOK_AGAIN_S = 0.02
 """The retry delay if a master knows no leader, or names an unresponsive one. An election takes under a second."""
 NOT_NOW = ("deposed", "full", "unavailable")
 """Refusal reasons after which the same request may be retried later."""
 FIRST_BUSY_PAUSE_S = 0.1
+"""The first pause before a submission that the leader has put off is repeated."""
 MAX_BUSY_PAUSE_S = 3.0
+"""The longest pause before a submission that the leader has put off is repeated."""
 BUSY_LIMIT_S = 300.0
-"""The pauses of a submission that the leader puts off, and its whole wait. Passed variables are kept twice as long."""
+"""The longest total wait of a submission that the leader puts off. Passed variables are kept twice as long."""
 UPLOAD_BYTES_PER_S = 512 << 10
-"""A large job gets additional time at this rate. Sending it again too early would overload the masters."""
+"""The assumed upload rate, by which a large job gets additional time. Sending it again too early would overload the
+masters.
+"""
 NO_KEY = f"this user has no key: {ASK_FOR_INVITATION}"
 NOT_ADMITTED = (
     "the master does not know our key: ask an operator for an invitation if the key has expired, was revoked or "
@@ -115,7 +122,7 @@ class Client:
         self.failover_timeout_s = 0.0
         """If longer than `timeout_s`, a request to the leader is repeated for this long. For those who follow a job."""
         self.outages = 0
-        """How often such a request was repeated."""
+        """How often a request to the leader was repeated within the failover timeout."""
         self.leader_searches = 0
         """How often the leader did not answer at once. Answers with the same count have come from the same leader."""
         self.silent_agents: set[str] = set()

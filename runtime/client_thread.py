@@ -30,7 +30,7 @@ def promise() -> Future[Any]:
 
 
 class ClientThread:
-    """The thread of one client.
+    """A background thread that runs one client of the cluster for a user's program.
 
     Args:
         name: What the user calls the client, such as "Commands". It appears in errors.

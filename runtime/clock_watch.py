@@ -25,7 +25,9 @@ def read_clocks() -> Reading:
 
 
 class ClockWatch:
-    """Keeps the `WallClock` of one process. `on_jump` gets by how many microseconds the wall clock has jumped."""
+    """A detector of jumps of the wall clock, which keeps the `WallClock` of one process. `on_jump` gets by how many
+    microseconds the wall clock has jumped.
+    """
 
     def __init__(self, on_jump: Callable[[int], None], read: Callable[[], Reading] = read_clocks) -> None:
         self._on_jump = on_jump
@@ -38,7 +40,7 @@ class ClockWatch:
         self._looked_us = first.wall_us
 
     def look(self) -> WallClock:
-        """Return the clock as it is now. A sleep is dated to the previous look."""
+        """Return the clock as it is now. A sleep is dated to the previous call."""
         now = self._read()
         before_us = self._clock.ahead_us
 

@@ -37,12 +37,13 @@ SPACE_RETRY_S = 0.2
 LINGER_S = 0.01
 """The longest delay of a commit that no Send waits for."""
 QUICK_SYNC_S = 0.002
-"""If the last sync was quicker and no message is queued, the loop waits for the thread, which is faster than being
-woken again (benchmarks/cluster/latency.py)."""
+"""The duration below which a sync counts as quick. If the last sync was quicker and no message is queued, the loop
+waits for the thread, which is faster than being woken again (benchmarks/cluster/latency.py).
+"""
 FEW_WRITES = 8
-"""So few are left to the thread altogether, because on a frozen file system even BEGIN hangs."""
+"""The most writes that are left wholly to the commit thread, because on a frozen file system even BEGIN hangs."""
 QUICK_WAIT_S = 0.05
-"""The bound of that wait. The loop must go on, to report a disk that hangs."""
+"""The longest that the loop waits for a quick sync. The loop must go on, to report a disk that hangs."""
 
 
 class CommitGroup(Struct, eq=False):
@@ -55,7 +56,7 @@ class CommitGroup(Struct, eq=False):
 
 
 class CommittingLoop(MessageLoop):
-    """A message loop whose actors may persist records. See the module docstring."""
+    """A message loop that persists its actors' records by group commit. See the module docstring."""
 
     def __init__(self, store: Store | None, log: Log, supervisor: Supervisor, settings: RuntimeSettings) -> None:
         super().__init__(log, supervisor, settings)

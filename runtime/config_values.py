@@ -17,12 +17,15 @@ from mesos_actor.protocol.resources.text import bytes_of, shown
 from mesos_actor.protocol.validation.network import parse_subnet
 
 DEFAULT_MASTER_PORT = 5_050
-"""(Mesos: --port of the master.)"""
+"""The port on which a master listens by default (Mesos: --port of the master)."""
 MAX_MASTERS = 64
 """The maximum length of any list of masters, such as those a client tries."""
 MAX_DURATION_MS = 10 * 365 * 24 * 3_600 * 1_000
+"""The longest duration that a setting accepts."""
 MAX_COUNT = 1_000_000_000
+"""The largest count that a setting accepts."""
 MAX_SIZE_BYTES = 1 << 60
+"""The largest size that a setting accepts."""
 
 _NAME = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9._-]{0,253})")
 _IPV6 = re.compile(r"[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*(?:%[A-Za-z0-9._-]+)?")
@@ -47,7 +50,9 @@ _MAY_BE_ZERO = (
     "output_file_bytes",
 )
 _ELECTION_MS = range(500, 10_001)
-"""Below it, a few late heartbeats cause an election. Above it, the transport gives up on a silent master first."""
+"""The allowed range of the election timeout. Below it, a few late heartbeats cause an election. Above it, the transport
+gives up on a silent master first.
+"""
 
 
 def refused(where: str, value: object, problem: str, fix: str) -> ConfigError:

@@ -1,4 +1,4 @@
-"""`Connection`: how a program reaches a cluster, with blocking requests for scripts and the command line.
+"""`Connection`: a program's access to a cluster, with blocking requests for scripts and the command line.
 
 Importing this module is cheap: the client is loaded at the first request.
 """
@@ -33,15 +33,17 @@ def new_id() -> OperationId:
 
 
 class Connection(NamedTuple):
-    """Where the masters are, which keys to use, and how long to wait for a leader. Empty fields mean the defaults of
-    `credentials`. Each method raises ConfigError or SecurityError if the addresses or the keys are unusable."""
+    """A blocking handle on a cluster: the masters' addresses, the keys, and how long to wait for a leader. Empty fields
+    mean the defaults of `credentials`. Each method raises ConfigError or SecurityError if the addresses or the keys are
+    unusable.
+    """
 
     masters: str | Sequence[str] | None = None
     key_dir: str | Path | None = None
     insecure: bool = False
     timeout_s: float = 5.0
     failover_timeout_s: float = 0.0
-    """See `Client.failover_timeout_s`."""
+    """How long a request to the leader is repeated; see `Client.failover_timeout_s`."""
 
     def client(self, is_blocking: bool = False) -> Client:
         """Return a new client, for use in `async with`; see `ask` for `is_blocking`."""

@@ -35,11 +35,15 @@ if TYPE_CHECKING:
 DEFAULT_MASTERS = "127.0.0.1:5050"
 """Where a one-host cluster listens unless that port is taken; see `default_masters`."""
 MASTERS_FILE = "masters"
-"""In a key directory: one line `host:port,...`."""
+"""The file in a key directory that lists the masters, in one line `host:port,...`."""
 CONTEXT_VARIABLE = "MESOS_ACTOR_CONTEXT"
+"""The environment variable that chooses a context."""
 LOCAL_CONTEXT = "local"
+"""The name of the context of this user's own key directory."""
 FORMER_FILE = "masters.former"
-"""Beside it, in the same form: masters that were removed, by which a stale --masters is recognised."""
+"""The file in a key directory that lists removed masters, by which a stale --masters is recognised. It has the form of
+MASTERS_FILE.
+"""
 
 Masters = str | Sequence[str] | None
 

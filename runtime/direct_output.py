@@ -24,13 +24,14 @@ if TYPE_CHECKING:
 CLOCK_SLACK_US = 5_000_000
 """How far a file server's clock may differ from the cluster's, if no note has measured that."""
 COARSEST_TIME_US = 1_000_000
+"""The coarsest resolution of file times that is allowed for."""
 TICK_US = 20_000
-"""A file system that keeps fractions of a second takes them from a clock with steps of at most this."""
+"""The largest clock step of a file system that keeps fractions of a second."""
 _SEEN_TO_END = (TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED)
 
 
 class OutputElsewhere(NotFound):
-    """A task has written its output to a file that cannot be read here, or that has other content by now."""
+    """The error for a task's output file that cannot be read on this machine, or that has other content by now."""
 
     def __init__(self, task: LocatedTask, direct: DirectOutput, obstacle: str) -> None:
         super().__init__(f"{task['task_id']} has written its output directly to {direct.path}, {obstacle}")
@@ -89,7 +90,7 @@ def read_direct(
 
 
 def _locate(direct: DirectOutput) -> Path:
-    """A later attempt has moved the file to a hidden name."""
+    """Find the output file, which a later attempt may have moved to a hidden name."""
     path = Path(direct.path)
     if direct.inode in ("", str(path.stat().st_ino)):
         return path
@@ -108,5 +109,7 @@ def _check(task: LocatedTask, direct: DirectOutput, path: Path, found: os.stat_r
 
 
 def _is_public(path: Path, found: os.stat_result) -> bool:
-    """Most private files are readable by all, and only a folder above them is closed."""
+    """Whether everybody can read the file. Most private files are readable by all, and only a folder above them is
+    closed.
+    """
     return bool(found.st_mode & stat.S_IROTH) and all(folder.stat().st_mode & stat.S_IXOTH for folder in path.parents)

@@ -1,4 +1,4 @@
-"""The one way in which a client does something for each of many tasks or hosts.
+"""Fan-out with bounded concurrency, with which a client does something for each of many tasks or hosts.
 
 A bounded number of items are worked on at once, so that their round trips overlap. What must not overlap comes after
 `await_turn`: printing, which so keeps the items' order, and large transfers, which so have the link to themselves.
@@ -19,11 +19,15 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 TASKS_AT_ONCE = 32
-"""Each may have two local files open, and one of the 50 listings that an agent allows a user."""
+"""The most tasks that are worked on at once. Each may have two local files open, and one of the 50 listings that an
+agent allows a user.
+"""
 HOSTS_AT_ONCE = 256
-"""With few descriptors, the client's channel lets fewer hosts be connected at once."""
+"""The most hosts that are asked at once. With few descriptors, the client's channel lets fewer hosts be connected at
+once.
+"""
 OUT_OF_TURN_BYTES = 64 << 10
-"""An item awaits its turn before it fetches more than this."""
+"""The most that an item fetches before it awaits its turn."""
 
 
 class _Place(NamedTuple):

@@ -11,6 +11,7 @@ from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.storage.reserve import remedy
 
 MAX_NAME_CHARS = 100
+"""The longest valid file name."""
 LOCK_NAME = "lock"
 """The file that locks a directory for one process."""
 MARK_NAME = "high-water"

@@ -35,7 +35,9 @@ STOP_LIMIT_S = 15.0
 END_LIMIT_S = 30.0
 """The timeout for all processes of a cluster to exit after SIGKILL."""
 LOOK_AGAIN_S = 0.02
+"""The shortest pause between two checks of a process."""
 MAX_PORT_CLAIMS = 16
+"""The most claims of free ports that this process holds; the oldest is released."""
 TAIL_CHARS = 2_000
 """Characters of a log included in a failure report."""
 
@@ -49,7 +51,7 @@ QUICK = {
 
 @dataclass(frozen=True)
 class Ended:
-    """How a process ended: its exit status, standard output and standard error."""
+    """The result of a process that has ended: its exit status, standard output and standard error."""
 
     status: int
     out: str
@@ -60,7 +62,7 @@ class Ended:
 
 
 class ChildProcess(Protocol):
-    """What `LocalProcess` needs of `subprocess.Popen`."""
+    """The part of the interface of `subprocess.Popen` that `LocalProcess` needs."""
 
     pid: int
 
@@ -97,7 +99,7 @@ class LocalProcess:
 
     @property
     def pid(self) -> int:
-        """0 before it is started."""
+        """The process id; 0 before the start."""
         return 0 if self.popen is None else self.popen.pid
 
     def start(self, *arguments: str) -> None:
@@ -265,7 +267,7 @@ class ClusterProcesses:
 
 
 def _children_of(pid: int) -> list[int]:
-    """The kernel lists them under the thread that has started each."""
+    """Return a process's children. The kernel lists them under the thread that has started each."""
     threads = psutil.Process(pid).threads()
     return [int(child) for thread in threads for child in read_process(pid, f"task/{thread.id}/children").split()]
 

@@ -26,15 +26,19 @@ Level = Literal["debug", "info", "warning", "error"]
 LogStyle = Literal["text", "json", "sentences"]
 
 BURST = 5
-"""Identical events printed per window. The rest are counted and reported when the window ends."""
+"""The most identical events that are logged in one window. The rest are counted and reported when the window ends."""
 WINDOW_S = 10.0
+"""The length of the fixed window by which log lines are rate-limited."""
 BURST_OF_KIND = 1_000
-"""Lines per event name and window, regardless of fields, so that a client with ever-changing errors cannot fill the
-disk. The rest are counted and reported as `left_out`."""
+"""The most lines per event name and window, regardless of fields, so that a client with ever-changing errors cannot
+fill the disk. The rest are counted and reported as `left_out`.
+"""
 MAX_WATCHED = 1_024
-"""Distinct events tracked for rate limiting. Above it, the least recently seen is evicted and its count reported."""
+"""The most distinct events that are tracked for rate limiting. Above it, the least recently seen is evicted and its
+count reported.
+"""
 MAX_FIELD_CHARS = 4_096
-"""A longer value is cut, with a mark. A traceback may be four times as long."""
+"""The longest value of a log field; a longer one is cut, with a mark. A traceback may be four times as long."""
 
 _RANK = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _SYSLOG_LEVELS = {"debug": 7, "info": 6, "warning": 4, "error": 3}
@@ -42,7 +46,7 @@ _COLOURS = {"debug": "\033[2m", "info": "", "warning": "\033[33m", "error": "\03
 
 
 class Log:
-    """Writes to `stream` (default: stderr as it is at each write).
+    """A structured, rate-limited log that writes to `stream` (default: stderr as it is at each write).
 
     `json=True`: one JSON object a line. Otherwise text, in colour when the stream is a terminal. Events below `level`
     are dropped. `wall_s` is the clock. Raises ConfigError for a level that does not exist.
@@ -183,7 +187,9 @@ _SENTENCES = {
 
 
 class SentenceLog(Log):
-    """For a person at a terminal: the errors, the warnings that have a `text`, and the events of `_SENTENCES`."""
+    """A log in plain sentences for a person at a terminal: the errors, the warnings that have a `text`, and the events
+    of `_SENTENCES`.
+    """
 
     def _write(self, now_s: float, level: str, event: str, actor: str, cause: str, fields: Mapping[str, Any]) -> None:
         if event in _SENTENCES:
@@ -215,7 +221,8 @@ _DAEMONS_SENTENCES = ("clock_jumped",)
 
 
 class ProgramLog(Log):
-    """Passes events to the logger `mesos_actor`, so that the user's program chooses their level, format and place.
+    """A log that passes events to Python's logger `mesos_actor`, so that the user's program chooses their level, format
+    and place.
 
     Each record also has the attributes `event` and `fields`. Floods are limited as in any `Log`.
 
@@ -246,7 +253,7 @@ class ProgramLog(Log):
 
 
 class MemoryLog(Log):
-    """Keeps its lines in `lines`, each a dictionary: for tests. Nothing is limited or dropped."""
+    """A log for tests that keeps its lines in `lines`, each a dictionary. Nothing is limited or dropped."""
 
     def __init__(self) -> None:
         super().__init__(level="debug")
@@ -267,7 +274,7 @@ class MemoryLog(Log):
 
 
 class _Seen(Struct, eq=False):
-    """How often an event was seen in its window."""
+    """A count of how often an event was logged in its window."""
 
     until_s: float
     level: str
@@ -358,7 +365,7 @@ def _word(value: Any) -> str:
 
 
 def _escaped(text: str) -> str:
-    """A client's text must not control the terminal of whoever reads the log."""
+    """Escape control characters: a client's text must not control the terminal of whoever reads the log."""
     if text.isprintable():
         return text
     return "".join(character if character.isprintable() else f"\\u{ord(character):04x}" for character in text)

@@ -27,11 +27,13 @@ CROWDED_WAKE_NS = 2_000_000
 """How long turns run before yielding while the transport has a backlog, so that new requests are read soon."""
 
 TransportFactory = Callable[[Deliver, LinkLost], Transport]
-"""Creates the transport when the runtime starts, on its loop. Both callbacks are called on that loop's thread."""
+"""A function that creates the transport when the runtime starts, on its loop. Both callbacks are called on that loop's
+thread.
+"""
 
 
 class Runtime(CommittingLoop):
-    """All actors and ports of one process, on asyncio.
+    """The asyncio runtime that runs all actors and ports of one process.
 
     Add actors with `spawn` and ports with `add_port`, then use `async with runtime: await runtime.wait()`. Call all
     methods from the loop's thread.
@@ -248,7 +250,7 @@ class Runtime(CommittingLoop):
 
 
 class RuntimeOutlet:
-    """The real runtime's implementation of ports.Outlet."""
+    """The real runtime's `Outlet`: a port's access to actors and to time."""
 
     def __init__(self, runtime: Runtime, loop: asyncio.AbstractEventLoop, name: str) -> None:
         self._runtime = runtime

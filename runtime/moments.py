@@ -1,4 +1,6 @@
-"""Reads the points in time that people type: a date, a time of day, or a delay. Durations are protocol/durations.py."""
+"""Parses the points in time that people type: a date, a time of day, or a delay. Durations are
+protocol/durations.py.
+"""
 
 from __future__ import annotations
 

@@ -26,17 +26,20 @@ from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES
 
 HEADER = struct.Struct("!BII")
-"""The kind, the connection's number, and the bytes that follow or that CREDIT grants."""
+"""A frame's header: the kind, the connection's number, and the bytes that follow or that CREDIT grants."""
 MAX_CONNECTIONS = 256
+"""The most TCP connections over one stream."""
 MAX_FRAMES = 1_024
-"""Of one batch. It bounds the time for which a peer can hold the loop."""
+"""The most frames in one batch. It bounds the time for which a peer can hold the loop."""
 MAX_UNSENT_FRAMES = 16 * MAX_FRAMES
+"""Limit on the frames that wait to be sent."""
 MAX_REASON_BYTES = 200
+"""The longest reason in a RESET frame."""
 _ABORT_AT_CLOSE = struct.pack("ii", 1, 0)
 
 
 class Kind(enum.IntEnum):
-    """The kinds of frames."""
+    """The kinds of the multiplexer's frames."""
 
     OPEN = 1
     CREDIT = 2
@@ -59,9 +62,10 @@ class _Connection:
 
 
 class Multiplexer:
-    """One end. `on_output` is called on the loop when `pop_batch` may have a batch, and `on_reset` with the peer's
-    reasons. With `connect`, the peer may open connections; `connect` returns a non-blocking socket, or raises
-    MesosActorError."""
+    """One end of a stream that multiplexes many TCP connections, with credit-based flow control. `on_output` is called
+    on the loop when `pop_batch` may have a batch, and `on_reset` with the peer's reasons. With `connect`, the peer may
+    open connections; `connect` returns a non-blocking socket, or raises MesosActorError.
+    """
 
     def __init__(
         self,
@@ -118,7 +122,7 @@ class Multiplexer:
             connection.socket.close()
 
     def _abort(self, connection: _Connection) -> None:
-        """An orderly close would let the program take a part of the data for all of it."""
+        """Abort one connection. An orderly close would let the program take a part of the data for all of it."""
         has_all_data = connection.has_received_end and not connection.unwritten
         if connection.socket is not None and not has_all_data:
             with contextlib.suppress(OSError):  # it is reset already

@@ -1,4 +1,4 @@
-"""How a daemon starts its own interpreter for a helper process.
+"""The command line and environment with which a daemon starts its own Python interpreter for a helper process.
 
 Helpers have the daemon's rights, and some work in a task's sandbox. So nothing that they load may come from their
 working directory or from a task's variables.
@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 LIBRARY_PATH = "LD_LIBRARY_PATH"
+"""The variable with the dynamic loader's search path."""
 
 
 class Invocation(NamedTuple):

@@ -19,6 +19,7 @@ from mesos_actor.runtime.client import Client
 R = TypeVar("R", bound=ReadFile | ListFiles | ReadExec | WriteExec | SendWorkdir)
 
 MAX_REQUESTS = MAX_WINDOW_BYTES // PIECE_BYTES
+"""The default limit on a pipeline's open requests."""
 ENTRY_BYTES = 100
 """About what a file takes in a message, besides its content."""
 CATCH_UP_S = 0.1
@@ -36,7 +37,9 @@ class _Sent(Generic[R]):
 
 
 class Pipeline(Generic[R]):
-    """Requests whose answers are used in order: `send` while `has_space`, then `wait` and `pop`. `close` at the end."""
+    """A sliding window of pipelined requests, whose answers are used in order: `send` while `has_space`, then `wait`
+    and `pop`. `close` at the end.
+    """
 
     def __init__(self, client: Client, max_requests: int = MAX_REQUESTS) -> None:
         self._client = client

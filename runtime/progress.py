@@ -25,14 +25,21 @@ if TYPE_CHECKING:
     from typing import Any
 
 SHOW_AFTER_S = 1.0
+"""How long an activity lasts before the progress line shows it."""
 TICK_S = 0.2
+"""The interval at which the progress line is redrawn."""
 WITH_BAR = "{elapsed} |{bar:16}| {desc}"
+"""tqdm's format of a progress line with a bar."""
 WITHOUT_BAR = "{elapsed} {desc}"
+"""tqdm's format of a progress line without a bar."""
 ERASE = b"\r\x1b[K"
+"""The terminal sequence that erases the current line."""
 
 
 class Activity:
-    """Something that a command waits for. Set `text` while it goes on, and `fraction` (0 to 1) if that is known."""
+    """An activity that a command waits for, as the progress line shows it. Set `text` while it goes on, and `fraction`
+    (0 to 1) if that is known.
+    """
 
     def __init__(self, text: str) -> None:
         self.text = text

@@ -1,4 +1,4 @@
-"""The fan-out over many tasks' files, in which the tasks on one host share requests.
+"""Read-ahead for many tasks' small files, in which the tasks on one host share requests.
 
 Before a round of tasks is worked on, each host is asked for the small files of all its tasks. `SandboxClient` then
 finds those files here. Any other file is read by itself, and only that read reports errors.
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 
 TASKS_PER_ROUND = 2_000
-"""Bounds the memory for what is read ahead."""
+"""The most tasks whose files are read ahead at once, which bounds the memory."""
 
 
 class WholeFile(NamedTuple):
@@ -85,7 +85,9 @@ async def fan_out_reads(
 
 
 def _shared_requests(wanted: Iterable[TaskFiles]) -> Iterator[tuple[Address, ReadFile]]:
-    """One request is about one attempt of a job. A task that is alone on its host has nobody to share with."""
+    """Build the shared requests, one for each host and attempt of a job. A task that is alone on its host has nobody to
+    share with.
+    """
     by_host: dict[tuple[Address, FrameworkId], list[SandboxPath]] = defaultdict(list)
     for task, paths in wanted:
         if task["agent_address"] and task["container_id"]:
@@ -101,5 +103,7 @@ def _shared_requests(wanted: Iterable[TaskFiles]) -> Iterator[tuple[Address, Rea
 
 
 def _is_shareable(path: str) -> bool:
-    """One path that cannot be sent must not spoil the request for all."""
+    """Whether a path may be in a shared request. One path that cannot be sent must not make the request fail
+    for all.
+    """
     return len(path) <= MAX_ID_CHARS and path.isprintable()

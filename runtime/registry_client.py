@@ -32,8 +32,9 @@ from mesos_actor.runtime.client import ASK_AGAIN_S, Client, new_id, slow_leader_
 from mesos_actor.runtime.config_values import MAX_MASTERS, name_of
 
 DESCRIBE_S = 2.0
-"""A replica that has not reported its status by then is shown as silent."""
+"""How long a replica has to report its status before it is shown as silent."""
 LOOK_AGAIN_S = 0.05
+"""The pause before the masters are asked again."""
 MAX_RESTARTS = 10
 """How often a read restarts because the replica no longer has the state being read."""
 
@@ -52,10 +53,10 @@ class MasterStatus(msgspec.Struct, frozen=True):
 
 
 class RegistryText(msgspec.Struct, frozen=True):
-    """The whole registry, as one master has it."""
+    """A serialized copy of the whole registry, as read from one master."""
 
     data: bytes
-    """See raft/backup.py."""
+    """The registry's text, in the format of raft/backup.py."""
     source: str
     """The master it came from."""
     leader: str

@@ -1,4 +1,4 @@
-"""The words in which a user learns that a sandbox is gone."""
+"""The messages that tell a user when and why a sandbox was removed."""
 
 from __future__ import annotations
 

@@ -47,13 +47,15 @@ if TYPE_CHECKING:
     from mesos_actor.actors.executor import Executor
 
 SLOW_CALLBACK_S = 0.1
-"""A slower callback is logged, because it blocks everything else in the process."""
+"""The duration from which a callback is logged as slow, because it blocks everything else in the process."""
 
 FIRST_CONTACT_WARNING_S = 10.0
+"""The time after which a framework that has never reached a leader logs a warning."""
 FIRST_CONTACT_LIMIT_S = 60.0
-"""When a framework that has never reached a leader says so, and when it gives up."""
+"""The time after which a framework that has never reached a leader gives up."""
 
 STATE_FILE = "framework.db"
+"""The file of a framework's store in its state directory."""
 
 A = TypeVar("A", bound=Callbacks)
 F = TypeVar("F", bound=Framework)
@@ -237,7 +239,7 @@ class Session(Generic[A]):
 
 
 class LoopHost:
-    """Hosts callbacks in a real process: times them, checks their thread, and wakes the loop."""
+    """The `CallbackHost` of a real process: it times a user's callbacks, checks their thread, and wakes the loop."""
 
     def __init__(self, runtime: Runtime, mailbox: str, author: Callbacks) -> None:
         self._runtime = runtime

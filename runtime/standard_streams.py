@@ -15,11 +15,13 @@ if TYPE_CHECKING:
     from typing import IO, Any
 
 MAX_SHOWN_BYTES = 200
-"""A single line that could not be written is shown in the message, up to this size: it may be an id."""
+"""The longest unwritten line that the error message repeats: the line may be an id."""
 
 
 class OutputLost(Exception):
-    """Standard output cannot be written. Not an OSError, which libraries in the call stack would handle themselves."""
+    """The error for standard output that cannot be written. Not an OSError, which libraries in the call stack would
+    handle themselves.
+    """
 
     def __init__(self, error: OSError, data: bytes) -> None:
         line = data.decode(errors="replace").strip()

@@ -33,9 +33,11 @@ from mesos_actor.runtime.storage.reserve import REFUSED, is_full, is_read_only, 
 from mesos_actor.transport.codec import decode_record, encode_record
 
 SCHEMA_VERSION = 2
+"""The version of the store's SQLite schema."""
 APPLICATION_ID = 0x6D616374
-"""In the file's header, so that no other program's database is taken for ours ("mact")."""
+"""The id in the SQLite file's header ("mact"), so that no other program's database is taken for ours."""
 MARK_ENDING = ".mark"
+"""The suffix of the file with a store's high-water mark."""
 _DAMAGE = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 REPAIR = (
     "restore it from a backup, or start with empty state: move away this file and the files whose names begin with "
@@ -48,11 +50,13 @@ TABLE = (
     "CREATE TABLE kept (actor TEXT, key TEXT, record BLOB NOT NULL, seal INTEGER, summary BLOB, "
     "PRIMARY KEY (actor, key)) WITHOUT ROWID"
 )
-"""Each transaction sets `summary` in its last row; the one with the highest transaction number is current. A separate
-table would cost one more page write per transaction."""
+"""The SQL that creates the table of records. Each transaction sets `summary` in its last row; the one with the highest
+transaction number is current. A separate table would cost one more page write per transaction.
+"""
 NOTHING = (("", "", b""),)
 """The placeholder row written by a transaction that only deletes."""
 NEVER = (b"", 0, 0, 0)
+"""The summary of a store without a valid transaction."""
 _NUMBERS = struct.Struct("<3Q")
 _SUMMARY = struct.Struct("<16s24sI")
 _WAL_HEADER_BYTES = 32
@@ -65,7 +69,7 @@ Gone = Sequence[tuple[str, str]]
 
 
 class StoreDamaged(StorageError):
-    """The store of an agent or a framework is corrupt or incomplete."""
+    """The error for an agent's or a framework's store that is corrupt or incomplete."""
 
 
 class Seals:
@@ -157,7 +161,7 @@ Written = tuple[dict[tuple[str, str], int], Gone, int]
 
 
 class MarkFile:
-    """The mark of the store at `path`, open for writing; made when missing. Raises OSError."""
+    """The file with the high-water mark of the store at `path`, open for writing; made when missing. Raises OSError."""
 
     def __init__(self, path: Path) -> None:
         flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
@@ -304,8 +308,9 @@ Encoded = dict[tuple[str, str], bytes | None]
 """`(actor, key)` -> the encoded record, or None if it is deleted."""
 
 MAX_KEY_CHARS = 1_024
+"""The longest key of a record."""
 MAX_RECORD_BYTES = 64 * 1024 * 1024
-"""A larger record is a bug in the actor: SQLite would accept it, but it is impractical to read."""
+"""The largest record. A larger record is a bug in the actor: SQLite would accept it, but it is impractical to read."""
 WAL_PAGES = 1_000
 """Pages of 4 KiB in the log before they are moved to the database (SQLite's default)."""
 _HOLDER_BYTES = 32
@@ -313,7 +318,7 @@ _HOLDER_BYTES = 32
 
 
 class Store(Protocol):
-    """The storage interface of a runtime. Use from one thread only."""
+    """The interface of the store in which a runtime persists its actors' records. Use from one thread only."""
 
     def load(self, actor: str) -> dict[str, Record]:
         """All records of `actor` in key order, including uncommitted writes. Raises StorageError."""
@@ -407,8 +412,8 @@ class Transaction:
 
 
 class SqliteStore:
-    """The store of a real process, at `path`; its directory is created if missing. `make_space` is called when the disk
-    is full, and returns whether it freed space.
+    """The SQLite store of a real process's records, at `path`; its directory is created if missing. `make_space` is
+    called when the disk is full, and returns whether it freed space.
 
     Raises DiskFull if there is no space to open the store, and StorageError if it is locked by another process,
     damaged, of another schema, or cannot be opened. The error text gives the fix.
@@ -507,7 +512,7 @@ class SqliteStore:
             raise self._fail(error) from error
 
     def close(self) -> None:
-        """Also moves the log into the database, so that one file is left."""
+        """Close the store, and move the write-ahead log into the database, so that one file is left."""
         self._open.clear()
         try:
             self._database.close()

@@ -12,17 +12,18 @@ from typing import Literal
 from mesos_actor.protocol.errors import InternalError
 
 RestartType = Literal["permanent", "transient", "temporary"]
-"""`permanent`: always restarted, even after a normal stop. `transient`: restarted only after a failure. `temporary`:
-never restarted."""
+"""An actor's restart policy. `permanent`: always restarted, even after a normal stop. `transient`: restarted only after
+a failure. `temporary`: never restarted.
+"""
 
 INTENSITY = 1
 """Restarts allowed within the period (OTP's default)."""
 PERIOD_US = 5_000_000
-"""(OTP's default: 5 s.)"""
+"""The sliding window in which restarts are counted (OTP's default: 5 s)."""
 
 
 class Supervisor:
-    """Allows the actors of one process `intensity` restarts within PERIOD_US."""
+    """An OTP-style supervisor, which allows the actors of one process `intensity` restarts within PERIOD_US."""
 
     def __init__(self, intensity: int = INTENSITY) -> None:
         self._intensity = intensity

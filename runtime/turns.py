@@ -34,10 +34,12 @@ from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.transport.transport import Regulated, Transport
 
 MIN_SWEEP = 1_024
-"""A heap with fewer entries is not swept."""
+"""The least size of the timer heap at which outdated entries are removed."""
 
 Entry = tuple[int, int, Cell, str]
-"""`(due in monotonic microseconds, mark, cell, name)`; marks are unique, so cells are never compared."""
+"""An entry of the timer heap: `(due in monotonic microseconds, mark, cell, name)`. Marks are unique, so cells are never
+compared.
+"""
 
 
 class Timers:
@@ -128,7 +130,7 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PortCell:
-    """The runtime state of one port."""
+    """The runtime state of one port (an actor's I/O adapter)."""
 
     __slots__ = ("flush", "hears_of_links", "name", "port", "started", "urgent")
 
@@ -154,7 +156,7 @@ _Target = Cell | PortCell | LostLink
 
 
 class MessageLoop(ActorSystem):
-    """Queues and delivers the messages of one process's actors and ports. See the module docstring."""
+    """The loop that queues and delivers the messages of one process's actors and ports. See the module docstring."""
 
     def __init__(self, log: Log, supervisor: Supervisor, settings: RuntimeSettings) -> None:
         super().__init__(supervisor)

@@ -21,12 +21,17 @@ from mesos_actor.runtime.file_names import LOCK_NAME
 from mesos_actor.runtime.store import is_unused
 
 STOP_SIGNAL = signal.SIGUSR1
-"""Tells the process in a work directory to end with its tasks. SIGTERM leaves them running."""
+"""The signal that makes the process in a work directory end with its tasks. SIGTERM leaves them running."""
 STORE_FILE = "state.sqlite3"
+"""The file of a process's store in its state directory."""
 HISTORY_DIRECTORY = "history"
+"""The subdirectory with a master's history."""
 REGISTRY_DIRECTORY = "registry"
+"""The subdirectory with a master's replica of the registry."""
 LAUNCHER_DIRECTORY = "launcher"
+"""The subdirectory with the records of an agent's launcher."""
 IMAGE_FILE = "disk.img"
+"""The file system image of an agent's directory."""
 
 _HARDWARE = (
     "/sys/class/dmi/id/product_uuid",  # root alone may read it
@@ -38,7 +43,7 @@ _NO_HARDWARE = {
     "12345678-1234-5678-90ab-cddeefaabbcc",
 }
 _INSTANCE = "/var/lib/cloud/data/instance-id"
-"""Written by cloud-init at the first start of each new machine, before services."""
+"""The file with the machine's id, which cloud-init writes at the first start of each new machine, before services."""
 _SYSTEM = ("/etc/machine-id", "/var/lib/dbus/machine-id")
 _MAX_MARK_BYTES = 256
 _MAX_CARDS = 64

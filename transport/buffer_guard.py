@@ -26,11 +26,11 @@ CHECK_S = 0.1
 GROWTH_BYTES = 32 << 20
 """The growth of the process after which all untrusted connections are measured."""
 FREE_BYTES = 64 << 10
-"""A connection that buffers no more than this is not counted. ZeroMQ's own buffers for it take about as much."""
+"""The most that a connection buffers without being counted. ZeroMQ's own buffers for it take about as much."""
 
 
 class Buffered(NamedTuple):
-    """One connection's bytes in ZeroMQ and the kernel. `account` is empty until it has sent a frame."""
+    """The bytes that ZeroMQ and the kernel buffer for one connection. `account` is empty until it has sent a frame."""
 
     account: str
     descriptor: int
@@ -60,7 +60,7 @@ def resident_bytes() -> int:
 
 
 class Growth:
-    """Tells when a size has risen by `GROWTH_BYTES` above its lowest value since that was last told."""
+    """A detector that reports when a size has risen by `GROWTH_BYTES` above its lowest value since the last report."""
 
     def __init__(self) -> None:
         self._lowest_bytes = 0
@@ -72,7 +72,8 @@ class Growth:
 
 
 class BufferGuard:
-    """Closes untrusted connections that take too much memory, and silent ones that take too many descriptors.
+    """A guard that closes untrusted connections that take too much memory, and silent ones that take too many
+    descriptors.
 
     `limit` is the number of descriptors for connections. `refuse` ends a connection with a notice. `relayed_bytes` are
     the counters of a relay in front of the listener (see `received_bytes`).

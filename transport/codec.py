@@ -37,27 +37,30 @@ PROTOCOL_VERSION = 1
 """The version of the frame layout. Changes to message fields do not affect it (protocol/messages/base.py)."""
 
 FRAME_TARGET_BYTES = 1 << 20
-"""A batch is closed at this size, so that a large turn does not delay later messages."""
+"""The size at which a batch is closed, so that a large turn does not delay later messages."""
 
 FRAME_TARGET_MESSAGES = 1_024
-"""A batch is also closed at this message count, because the receiver decodes a whole batch at once."""
+"""The number of messages at which a batch is closed, because the receiver decodes a whole batch at once."""
 
 SHORT_FRAME_BYTES = 1 << 16
-"""Frames up to this size are decoded without checking their message count. They hold at most about 3,000 messages,
-since a message takes about 20 bytes or more."""
+"""The longest frame that is decoded without a check of its message count. It holds at most about 3,000 messages, since
+a message takes about 20 bytes or more.
+"""
 
 MAX_FRAME_MESSAGES = 32_768
-"""A frame with more messages ends its link."""
+"""The most messages in a frame; a frame with more ends its link."""
 
 MAX_MESSAGE_BYTES = 16 << 20
-"""A longer message is refused where it is sent (gRPC's default is 4 MiB; Mesos has no bound)."""
+"""The longest message; a longer one is refused where it is sent (gRPC's default is 4 MiB; Mesos has no bound)."""
 
 MAX_CLIENT_VALUES = 1 << 20
-"""A client's message with this many values, the names of fields included, is refused: 16 MiB of empty maps would take
-over a gigabyte. A launch of 10,000 plain tasks has a quarter of them."""
+"""The number of values, the names of fields included, at which a client's message is refused: 16 MiB of empty maps
+would take over a gigabyte. A launch of 10,000 plain tasks has a quarter of them.
+"""
 MAX_FRAME_BYTES = FRAME_TARGET_BYTES + MAX_MESSAGE_BYTES + (1 << 16)
-"""A longer frame ends its connection (ZMQ_MAXMSGSIZE). No batch can be longer, because a batch is below its target size
-before its last message is added."""
+"""The longest frame; a longer one ends its connection (ZMQ_MAXMSGSIZE). No batch can be longer, because a batch is
+below its target size before its last message is added.
+"""
 
 MAX_HEADER_BYTES = 4_096
 """The size limit of a frame header, which includes the sender's node and a notice."""
@@ -66,7 +69,7 @@ MAX_TEXT_LENGTH = 500
 """Characters of a decoding error that are reported to the peer."""
 
 EARLY_MESSAGES = 64
-"""A process that has received more messages builds the faster decoder for all classes."""
+"""The number of received messages after which a process builds the faster decoder for all classes."""
 
 T = TypeVar("T")
 
@@ -91,7 +94,7 @@ _FIXED_BYTES = {
 
 
 class FrameTooFull(PeerError):
-    """A frame holds more messages than a correct sender ever sends."""
+    """The error for a frame that holds more messages than a correct sender ever sends."""
 
 
 class Envelope(msgspec.Struct, array_like=True, frozen=True):
@@ -130,7 +133,9 @@ class _Header(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Frame(_Header, frozen=True):
-    """The messages from one turn of `node`. `notice`, if set, is the sender's reason for ending the link."""
+    """A decoded frame: the messages that `node` has sent to this process in one turn. `notice`, if set, is the sender's
+    reason for ending the link.
+    """
 
     envelopes: list[Envelope]
     ping: bool = False

@@ -17,13 +17,19 @@ from typing import TypeVar
 from mesos_actor.protocol.errors import MesosActorError
 
 RESERVED = 64
-"""A registry opens a few files at once. While one is opened above the soft limit, connections may take a few more."""
+"""The number of file descriptors that are reserved for the process's own files. A registry opens a few files at once.
+While one is opened above the soft limit, connections may take a few more.
+"""
 LOW = 4_096
-"""A lower limit causes a warning at start: each agent, client and executor takes one descriptor."""
+"""The descriptor limit below which a process warns at its start: each agent, client and executor takes one
+descriptor.
+"""
 MOST = 1 << 20
-"""The limit is never raised above this."""
+"""The highest value to which the descriptor limit is raised."""
 PER_LINK = 12
-"""A client's link takes four descriptors, and seven through a relay. The rest is left for the program's files."""
+"""The descriptors that are budgeted for each link of a client. A link takes four, and seven through a relay. The rest
+is left for the program's files.
+"""
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from itertools import islice
 
 
 class Handshakes:
-    """The silent connections of a process whose descriptor limit is `limit`."""
+    """The inbound connections that have sent no frame yet, in a process whose descriptor limit is `limit`."""
 
     def __init__(self, limit: int) -> None:
         self._short = limit - max(16, limit // 8)

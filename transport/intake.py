@@ -26,21 +26,25 @@ MESSAGE_COST_BYTES = 96
 """The approximate memory overhead of a queued, undecoded message."""
 
 CHUNK = 8
+"""The most messages delivered for one client's account in a round; fewer while handling is slow."""
 TRUSTED_CHUNK = 64
-"""Messages delivered per account and round: for a client (fewer while handling is slow), and for a holder of the
-cluster's key."""
+"""The most messages delivered in a round for a holder of the cluster's key."""
 
 SCHEDULERS_CHUNKS = 8
-"""A scheduler process gets this many clients' chunks. It answers what all agents send, and would fall behind them."""
+"""The share of a scheduler process in each round, in clients' chunks. It answers what all agents send, and would fall
+behind them.
+"""
 
 LONG_PARCEL_BYTES = 2 << 20
-"""A client's longer parcel is delivered one message at a time, because each may take long to decode."""
+"""The size above which a client's parcel is delivered one message at a time, because each may take long to decode."""
 
 MAX_WAITING = 16
-"""A client's frame bypasses the intake if the inbox, with that frame, holds at most this many messages."""
+"""The inbox length, including a client's new frame, up to which that frame bypasses the intake."""
 
 TRUSTED_MAX_WAITING = 1_024
-"""The same for holders of the cluster's key: masters and agents send the most, and queuing costs time."""
+"""The inbox length up to which frames from holders of the cluster's key bypass the intake: masters and agents send the
+most, and queuing costs time.
+"""
 
 
 def is_trusted(principal: Principal) -> bool:
@@ -54,7 +58,7 @@ def is_daemon(principal: Principal) -> bool:
 
 
 def max_waiting_for(principal: Principal) -> int:
-    """`MAX_WAITING` or `TRUSTED_MAX_WAITING`."""
+    """Return the inbox length up to which the principal's frames bypass the intake."""
     return TRUSTED_MAX_WAITING if is_trusted(principal) else MAX_WAITING
 
 
@@ -82,8 +86,9 @@ class Parcel:
 
 
 class Account(msgspec.Struct, eq=False):
-    """One account's queues, one per node. These are also served round-robin, so a flooding client delays its user's
-    other clients no more than any other client does."""
+    """The queues of one account's received messages, one per node. These are also served round-robin, so a flooding
+    client delays its user's other clients no more than any other client does.
+    """
 
     name: str
     is_client: bool
@@ -102,7 +107,7 @@ class Account(msgspec.Struct, eq=False):
 
 
 class Intake:
-    """The queues of all accounts, served round-robin."""
+    """A fair queue of received messages, which serves the senders' accounts round-robin."""
 
     def __init__(self) -> None:
         #: Accounts with queued parcels, in serving order. Empty if nothing can be taken.

@@ -33,22 +33,25 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.messages.access import PublishedKeys
 
 PREFIX = "ma1"
+"""The first characters of an invitation's token."""
 INVITATION_FILE = "invitation"
+"""The file in a key directory with the id of the invitation that admitted its key."""
 RENEW_AFTER_S = 60
+"""The age from which a joined user's `cluster.pub` is fetched again."""
 _CHECK_BYTES = 4
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
-    """All that a host needs in order to join. Keys are 32 bytes."""
+    """An invitation's token: all that a host or user needs in order to join a cluster. Keys are 32 bytes."""
 
     user: str
-    """Empty: an agent."""
+    """The invited user's name; empty for an agent."""
     secret: bytes
     """The invitation's own key."""
     listeners: tuple[bytes, ...]
     """The public keys of which a master must prove one: the cluster's first."""
     first_public: bytes
-    """As in Keys; empty before the first rotation."""
+    """The cluster's first public key; empty before the first rotation."""
     masters: str
 
     @classmethod

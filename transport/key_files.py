@@ -27,7 +27,7 @@ from mesos_actor.transport.security import (
 CLIENT_SUFFIXES = (".pub",)
 """The files under `authorized/` that agents need. None of them holds a secret."""
 MAX_MASTER_KEYS = 16
-"""Whoever connects may have to try them all."""
+"""The most masters with their own keys. Whoever connects may have to try them all."""
 
 _HOST = re.compile(r"[0-9A-Fa-f:.]{2,45}|[A-Za-z0-9][A-Za-z0-9._-]{0,199}").fullmatch
 

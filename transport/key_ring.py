@@ -17,7 +17,9 @@ _FILES = ("cluster.pub", "cluster.key", "previous.key", "master.key", "agent.key
 
 
 class Handshake(NamedTuple):
-    """One way to connect: the key that the peer must prove, who it is then, and our own key pair."""
+    """The keys for one attempt at a CURVE handshake: the key that the peer must prove, who the peer is then, and our
+    own key pair.
+    """
 
     server_public: bytes
     principal: Principal
@@ -31,7 +33,9 @@ def agent_at(node: Node) -> Principal:
 
 
 class KeyRing:
-    """`keys` are the latest that were loaded."""
+    """The keys that a process trusts, reloaded when its key directory changes. `keys` are the latest that
+    were loaded.
+    """
 
     def __init__(self, keys: Keys, report_bad: Callable[[SecurityError], None]) -> None:
         self.keys = keys
@@ -99,7 +103,7 @@ class KeyRing:
 
 
 def _stamp(files: list[Path]) -> list[object]:
-    """Changes with the key files."""
+    """Return a value that changes with the key files."""
     stamps: list[object] = []
     for path in files:
         try:

@@ -1,4 +1,5 @@
-"""The sockets of the lane: CURVE links between one client and its workers, on the running asyncio loop.
+"""The sockets of the lane: direct, encrypted (CURVE) links between one client and its workers, on the running asyncio
+loop.
 
 Each side makes its own key pair, and learns the other's public key through the cluster. Delivery is at most once.
 
@@ -39,16 +40,17 @@ from mesos_actor.transport.zmq_sockets import (
 )
 
 PART_BYTES = 32 << 10
-"""A longer frame is sent in parts of this size. A peer that begins a longer part is disconnected."""
+"""The size of the parts in which a longer frame is sent. A peer that begins a longer part is disconnected."""
 MAX_QUEUED_FRAMES = 64
 """Limit on the frames queued in each direction of a link. Further frames are not sent."""
 MAX_SHARED_FRAMES = 2_048
-"""The same for a link that carries the calls to many actors, whose windows limit the bytes."""
+"""Limit on the queued frames of a link that carries the calls to many actors, whose windows limit the bytes."""
 MAX_READER_FRAMES = 256
-"""The same for a link between workers, which holds a window of many small pieces."""
+"""Limit on the queued frames of a link between workers, which holds a window of many small pieces."""
 FRAMES_A_TURN = 16
 """Frames received from one socket before the loop does other work."""
 HANDSHAKE_LIMIT_MS = 5_000
+"""The time within which a connection must complete its handshake."""
 HEARTBEAT_MS = 30_000
 """Interval of the TCP probes that close a client's dead connections."""
 MAX_CONNECTIONS = 128
@@ -57,7 +59,7 @@ flood closes the client's before it has shown its key. Each can take about 100 K
 MAX_CLIENT_CONNECTIONS = 512
 """Limit on the connections that a `SharedLaneListener` exempts: those that have sent a frame last."""
 SILENT_S = 2.0
-"""A link whose frames get no answer for so long checks its route."""
+"""The time without an answer after which a link checks its route."""
 _SOURCE = int(zmq.SRCFD)
 
 
@@ -166,7 +168,8 @@ class _ConnectionLimit:
 
 
 class LaneListener:
-    """A worker's socket, on `host` and the first free one of `ports` (0: any). Admits only `client_key` (Z85).
+    """A worker's listening socket, on `host` and the first free one of `ports` (0: any). Admits only `client_key`
+    (Z85).
 
     If `host` is not an address of its own, it listens on every interface; on a team's network, on the port that the
     agent forwards to it.

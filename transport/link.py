@@ -13,7 +13,7 @@ from msgspec import Struct
 
 
 class FrameVerdict(enum.Enum):
-    """What to do with a frame."""
+    """A receiver's possible decisions about a frame, by its epoch and sequence number."""
 
     DELIVER = "deliver"
     NEW_EPOCH = "new-epoch"

@@ -1,4 +1,6 @@
-"""The mailboxes `masters`: a master's tells agents and clients who the masters are, and theirs learn it."""
+"""The ports `masters`, which distribute the list of masters: a master's port publishes it, and those of agents and
+clients follow it.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +17,23 @@ from mesos_actor.protocol.ports import BasePort, Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 
 MAILBOX = "masters"
+"""The name of the port that publishes or follows the list of masters."""
 ACCEPTS: Mapping[type[Message], Sender] = {WatchMasters: Sender.ANYBODY, MasterList: Sender.KEY_HOLDER}
+"""The messages that these ports accept, each with who may send it."""
 MAX_WATCHERS = 200_000
-"""Further peers get the present list only."""
+"""The most peers that are notified of changes. Further peers get the present list only."""
 LOOK_US = 1_000_000
+"""The interval at which a follower checks which master it should watch."""
 FIRST_REPEAT_US = 2_000_000
+"""The first pause before a silent master whose link is up is asked again."""
 MAX_REPEAT_US = 16_000_000
-"""The pauses before a master whose link stands is asked again."""
+"""The longest pause before a silent master whose link is up is asked again."""
 
 
 class ListPublisher(BasePort):
-    """A master's port. It tells each peer that has asked of every change, until their link ends."""
+    """A master's port that publishes the list of masters. It notifies each peer that has asked of every change, until
+    their link ends.
+    """
 
     def __init__(self) -> None:
         self._list = MasterList()
@@ -48,7 +56,7 @@ class ListPublisher(BasePort):
 
 
 class ListFollower:
-    """The port of an agent or a client, which keeps `masters` up to date.
+    """The port with which an agent or a client keeps its list of masters, `masters`, up to date.
 
     It watches the leader that its process uses, so it needs no link of its own. After losing that, it asks one master
     after another, so that an idle client is not left behind either.

@@ -22,10 +22,11 @@ from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, JOB_PRINCIPAL
 from mesos_actor.transport.codec import Batch, Frame, Unreadable
 
 OTHER_RELEASE = "other-release"
-"""The reason of the refusal."""
+"""The reason with which a peer of an incompatible release is refused."""
 MAX_RELEASE_CHARS = 40
+"""The most characters of a peer's version that are kept."""
 MAX_ANSWERS = 16
-"""So many messages of one frame are answered. One answer is enough to tell the peer."""
+"""The most messages of one refused frame that are answered. One answer is enough to tell the peer."""
 
 
 def release_of(version: int | str) -> str:

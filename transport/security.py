@@ -37,7 +37,7 @@ from mesos_actor.protocol.ids import ContainerId, Principal
 from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL, RETIRED_PRINCIPAL
 
 CLUSTER = Principal("cluster")
-"""Holders of the cluster's secret."""
+"""The principal of all who hold the cluster's secret."""
 
 ANONYMOUS = Principal("anonymous")
 """Every peer's principal when security is switched off."""
@@ -46,10 +46,10 @@ RESERVED_PRINCIPALS = frozenset({"cluster", "anonymous", "local"})
 """Names that no authorised client may take; nor may one begin with `executor:`, `agent:` or `invited:`."""
 
 MAX_AUTHORIZED_KEYS = 10_000
-"""More files than this under `authorized/` are refused as a mistake."""
+"""The most files under `authorized/`; more are refused as a mistake."""
 
 KEY_FILES = ("cluster.key", "master.key", "agent.key", "client.key")
-"""A key directory holds one of these."""
+"""The names of the secret key files, of which a key directory holds one."""
 ASK_FOR_INVITATION = (
     "ask an operator for an invitation (`mesos-actor invite user NAME`), or name your keys with --key-dir"
 )
@@ -58,6 +58,7 @@ SERVICE_USER = "mesos-actor"
 """The Unix user of the master's systemd unit. Root shares that user's key directory, so that a host needs only one."""
 
 AGENT_SUFFIX = ".agent"
+"""The suffix of an agent's public key file under `authorized/`."""
 _KEY_LENGTH = 40
 _SEALING_KEY_BYTES = 32
 

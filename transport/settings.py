@@ -51,7 +51,7 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Outgoing bytes queued for all blocked connections of one client key; twice as many for all executors together.
     Above it, the connections with the most unread data are closed."""
     max_unsent_bytes: int = 256 << 20
-    """The same for the frames that ZeroMQ has taken for them."""
+    """Like `max_unread_bytes`, but for the outgoing frames that ZeroMQ has already taken."""
     max_dialled: int = 1_000
     """Outbound links. A further link is not opened: its messages are dropped and counted, and its loss is reported."""
     max_connections: int = 50_000
@@ -69,4 +69,6 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 MASTER_TRANSPORT = TransportSettings(max_waiting_clients_bytes=40 << 20)
-"""A master queues less for clients than an agent, which receives their tasks' input: two of the longest messages."""
+"""The transport settings of a master. A master queues less for clients than an agent, which receives their tasks'
+input: two of the longest messages.
+"""

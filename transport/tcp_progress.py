@@ -1,4 +1,6 @@
-"""Tells a slow connection from a dead one. On a narrow link, a ping or its answer can wait behind one long frame."""
+"""Reads a TCP connection's byte counters, to distinguish a slow connection from a dead one. On a narrow link, a ping or
+its answer can wait behind one long frame.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ _INFO = struct.Struct("=120xQQ8xI")
 
 
 class TcpProgress(NamedTuple):
-    """What a connection has carried so far."""
+    """The byte counters of a TCP connection."""
 
     acknowledged_bytes: int = 0
     received_bytes: int = 0

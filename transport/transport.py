@@ -14,14 +14,16 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.senders import UserBacklog
 
 Deliver = Callable[[str, Address, Principal, str, Message], None]
-"""`(actor, sender, principal, cause, message)`: a decoded message for the mailbox `actor` of this process."""
+"""A callback `(actor, sender, principal, cause, message)` that takes a decoded message for the mailbox `actor` of this
+process.
+"""
 
 LinkLost = Callable[[Node], None]
-"""`(node)`: the epoch with that peer has ended, or connecting timed out. Called once."""
+"""A callback `(node)` for when the epoch with that peer has ended, or connecting has timed out. Called once."""
 
 
 class Transport(Protocol):
-    """A process's single transport. `node` is its name on the network."""
+    """The interface through which a process sends messages to other processes. `node` is its name on the network."""
 
     node: Node
 

@@ -26,7 +26,9 @@ MAX_UNKNOWN_KEYS = 1_000
 """Each refused key is logged once. Beyond this many keys, refusals are only counted."""
 
 KEY_CHARS = 40
+"""The length of a CURVE key in Z85."""
 ZAP_ADDRESS = "inproc://zeromq.zap.01"
+"""The endpoint to which ZeroMQ sends its authentication requests."""
 _UNIX = b"localhost:"  # followed by the relaying process's user, group and pid; other addresses are numeric
 _PARTS = 8  # routing id, empty, version, request id, domain, address, identity, mechanism; then the credentials
 _TURN = 64  # handshakes answered before yielding to the loop; each costs the peer a Curve25519 exchange
@@ -34,7 +36,7 @@ _CHECK_S = 1.0  # a revoked key is detected on open connections within this time
 _PAUSE_AFTER_SCAN = 9  # times the scan's duration: limits scanning to 10% of a CPU with many keys and handshakes
 
 Report = Callable[[str, Mapping[str, object]], None]
-"""`(event, fields)`: something an operator should know."""
+"""A callback `(event, fields)` for events that an operator should know of."""
 
 
 class Authenticator:
@@ -216,7 +218,7 @@ def read_user_id(user_id: str) -> tuple[Principal, bytes]:
 
 
 def _stamp(directory: Path) -> int:
-    """Changes with every key file that is added, removed, replaced or edited in place."""
+    """Return a value that changes with every key file that is added, removed, replaced or edited in place."""
     try:
         suffixes = (".pub", AGENT_SUFFIX)
         entries = [entry for entry in os.scandir(directory) if entry.name.endswith(suffixes)]

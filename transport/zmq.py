@@ -80,9 +80,11 @@ from mesos_actor.transport.zmq_sending import Sender
 from mesos_actor.transport.zmq_sockets import FRAMING_BYTES, Context, Dialled, Listener, peer_address, received_bytes
 
 _CLOSING_MAX_US = 1_000_000
-"""An ended connection is removed after this time, even if some of its frames are unread."""
+"""The time after which an ended connection is removed, even if some of its frames are unread."""
 _CLOSING_CROWDED_US = 50_000
-"""The same under backlog: a replica must learn quickly that its leader is gone."""
+"""The time after which an ended connection is removed under backlog: a replica must learn quickly that its leader is
+gone.
+"""
 CLOSING_REASONS = (SENDS_TOO_MUCH, FRAME_TOO_FULL, FULL, TOO_MANY, DOES_NOT_READ, REVOKED)
 """Reasons that also close the TCP connection, because a peer that ignores the notice would keep sending."""
 GOODBYE_S = 0.2
@@ -94,6 +96,7 @@ _ZERO_COPY_RECV = 10
 _LOCAL = Principal("local")
 _WILDCARDS = ("0.0.0.0", "*", "[::]")
 AGENT_MAILBOXES = ("agent", "tunnels", "settings", "masters")
+"""The only mailboxes to which messages go over a link that the agents' shared key has authenticated."""
 SEARCH_PAUSES_S = (0, 1, 2)
 """The pauses before each search for another route to a peer that takes no connection."""
 _REKEY_RETRY_S = 1.0
@@ -727,7 +730,7 @@ class ZmqTransport:
 
     @property
     def crowded(self) -> bool:
-        """See transport.Regulated."""
+        """Whether received messages are waiting for delivery."""
         return bool(self._receiver.intake.turns)
 
     @property

@@ -22,12 +22,17 @@ from mesos_actor.transport.zap import Report
 from mesos_actor.transport.zmq_sockets import Dialled, Listener
 
 SENDS_TOO_MUCH = "sends-more-than-is-taken"
+"""The reason for ending the link of a peer that has overfilled its receive queue."""
 FRAME_TOO_FULL = "too-many-messages-in-a-frame"
+"""The reason for ending the link of a peer whose frame has too many messages."""
 FULL = "full"
+"""The reason for refusing a connection when the process has too many in all."""
 TOO_MANY = "too-many-connections"
+"""The reason for refusing a connection when its principal has too many."""
 DOES_NOT_READ = "does-not-read"
+"""The reason for ending the link of a client that does not read its replies."""
 REVOKED = "revoked"
-"""Reasons for ending a link, which the peer is told."""
+"""The reason for ending the link of a peer whose key was revoked."""
 _TCP = re.compile(r"tcp://(?:\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):([0-9]{1,5})")
 _PEER = re.compile(r"peer:[0-9a-f]{1,64}")
 
@@ -157,7 +162,7 @@ class Connections:
 
 
 class PeerLink(Struct, eq=False):
-    """One epoch with one peer, from its first use until one of its connections breaks.
+    """The link to one peer for one epoch: from its first use until one of its connections breaks.
 
     Frames are sent on `path`, the first connection that was established, inbound or outbound. Frames received on either
     connection are delivered.
@@ -172,7 +177,7 @@ class PeerLink(Struct, eq=False):
     dialled_ms: int = 0
     """Time since we dialled, counted in sweeps like `silent_ms`."""
     progress: TcpProgress = field(default_factory=TcpProgress)
-    """At the last look during a silence."""
+    """The TCP counters at the last check during a silence."""
     silent_ms: int = 0
     """Time since the last frame came, counted in sweeps, so that a pause of this process does not count."""
     watched: bool = False
@@ -231,7 +236,7 @@ class PeerLink(Struct, eq=False):
 
 
 class TransportState(Struct, eq=False):
-    """What a transport shares with its sender, its receiver and its guard."""
+    """The state that a transport shares with its sender, its receiver and its buffer guard."""
 
     settings: TransportSettings
     loop: asyncio.AbstractEventLoop

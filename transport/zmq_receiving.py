@@ -53,21 +53,25 @@ from mesos_actor.transport.zmq_sending import Sender
 from mesos_actor.transport.zmq_sockets import FRAMING_BYTES, NO_WAIT, Dialled, is_readable
 
 SMALL_FRAME_BYTES = 4_096
-"""Frames up to this size may wait in ZeroMQ, which limits only their number. Larger ones are read and accounted."""
+"""The longest frame that may wait in ZeroMQ, which limits only the number of frames. Larger ones are read and
+accounted.
+"""
 CROWDED_BUDGET = 64
 """Messages read at a time while the intake is not empty: queued messages have priority."""
 BYTES_PER_MESSAGE = 1_024
 """Reading this many bytes counts as one message of a budget."""
 REFILL_BELOW = 64
-"""The intake delivers only while the inbox is shorter than this, so new messages are handled soon."""
+"""The inbox length below which the intake delivers, so that new messages are handled soon."""
 LONG_TURN_NS = 1_000_000
-"""After a turn longer than this, clients get fewer messages per round."""
+"""The duration of a turn above which clients get fewer messages per round."""
 BEHIND_MESSAGES = 256
-"""If an account has more messages in the intake, each of its connections is read at one frame per round."""
+"""The number of an account's queued messages above which each of its connections is read at one frame per round."""
 MAX_DECODED_MESSAGES = 10_000
-"""If an account has more messages in the intake, further ones wait encoded: the intake's limits count encoded bytes."""
+"""The number of an account's queued messages above which further ones wait encoded: the intake's limits count encoded
+bytes.
+"""
 NO_BUDGET = 1 << 40
-"""As a budget: read everything."""
+"""A read budget so large that everything is read."""
 QUERIES = ("Query", "QueryHistory", "ReadJob")
 """The classes of messages whose only effect is their answer. They are dropped if their sender has gone."""
 
@@ -81,7 +85,7 @@ def _contents(part: zmq.Frame) -> bytes | memoryview:
 
 
 class Receiver:
-    """Receives for `transport`, through which it answers unreadable messages."""
+    """The receiving half of the ZeroMQ transport. It answers unreadable messages through `transport`."""
 
     def __init__(
         self,
@@ -128,12 +132,12 @@ class Receiver:
             handle.cancel()
 
     def regulate(self, waiting: Callable[[], int], urgent: frozenset[str]) -> None:
-        """See transport.Regulated."""
+        """Enable backpressure; see transport.Regulated."""
         self._waiting = waiting
         self._urgent = urgent
 
     def backlog_us(self) -> int:
-        """See transport.Regulated."""
+        """Return for how long a daemon's messages have been waiting; see transport.Regulated."""
         now_us = monotonic_us()
         since_us = self.intake.daemons_since_us or now_us
         if self.unread and self._daemons_lead > 0:  # what waits in ZeroMQ is probably like what has come from there
@@ -141,7 +145,7 @@ class Receiver:
         return now_us - since_us
 
     def user_backlog(self) -> UserBacklog:
-        """See transport.Regulated."""
+        """Return the backlog of clients' messages; see transport.Regulated."""
         return self.intake.user_backlog(monotonic_us())
 
     # -- sockets -------------------------------------------------------------------------------------------------------

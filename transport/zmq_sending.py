@@ -24,10 +24,13 @@ EXECUTORS_FACTOR = 2
 MIN_TRACKED_BYTES = 16 << 10
 """One frame is tracked for this many bytes: tracking each short frame would cost more than sending it."""
 COUNT_EVERY_BYTES = 8 << 20
+"""The bytes sent to clients after which their unsent frames are counted again."""
 
 
 class Sender:
-    """Sends frames. `on_ended` is called with an inbound connection that turns out to be closed."""
+    """The sending half of the ZeroMQ transport. `on_ended` is called with an inbound connection that turns out to be
+    closed.
+    """
 
     def __init__(self, state: TransportState, on_ended: Callable[[Connection], None]) -> None:
         self._state = state

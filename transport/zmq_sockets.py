@@ -52,15 +52,20 @@ _READABLE = int(zmq.POLLIN)  # plain integers, because every send uses them
 FRAMING_BYTES = 42
 """The most that ZMTP and CURVE add to a frame (ZeroMQ's RFCs 23 and 26)."""
 HANDSHAKE_TIMEOUT_MS = 10_000
-"""A connection that has not shown a valid key by then is closed."""
+"""The time within which a connection must show a valid key, or is closed."""
 RECONNECT_MAX_MS = 1_000
+"""The longest pause between ZeroMQ's attempts to connect."""
 LISTENER_SEND_FRAMES = 64
+"""The cap on `high_water_frames` for sending on an inbound connection, whose peer may not read."""
 LISTENER_RECEIVE_FRAMES = 4
-"""Caps on `high_water_frames` for inbound connections, whose peer may not read, and may send frames of 17 MiB."""
+"""The cap on `high_water_frames` for receiving on an inbound connection, whose peer may send frames of 17 MiB."""
 KERNEL_UNSENT_BYTES = 128 << 10
+"""About how many unsent bytes the kernel keeps for an accepted connection."""
 _TCP_NOTSENT_LOWAT = 25  # Linux's number; conda's Python lacks the name
 NO_WAIT = int(zmq.NOBLOCK)
+"""ZeroMQ's flag for a call that does not block."""
 MORE = int(zmq.NOBLOCK | zmq.SNDMORE)
+"""ZeroMQ's flags for sending, without blocking, a part that more parts follow."""
 
 _LISTEN_FIXES = {
     errno.EADDRINUSE: "is taken: stop the process that listens there, or choose another port (0: any free one)",
@@ -76,7 +81,7 @@ def cannot_listen(listen: str, error: OSError | zmq.ZMQError) -> ConfigError:
 
 
 class Monitor:
-    """Reports a socket's connection events as `on_event(event, descriptor)`."""
+    """A monitor that reports a ZeroMQ socket's connection events as `on_event(event, descriptor)`."""
 
     def __init__(
         self,
@@ -118,7 +123,7 @@ class Monitor:
 
 
 class Dialled:
-    """A DEALER: the link to a peer that we connect to. Used for one epoch, then closed."""
+    """A ZeroMQ DEALER socket: the outbound connection to one peer. Used for one epoch, then closed."""
 
     def __init__(
         self,
@@ -132,7 +137,7 @@ class Dialled:
         on_event: Callable[[Dialled, int], None],
         on_readable: Callable[[Dialled], None],
     ) -> None:
-        """Raises zmq.ZMQError if the address is invalid or a host limit is reached."""
+        """Open the socket and connect. Raises zmq.ZMQError if the address is invalid or a host limit is reached."""
         self.node = node
         self.via = via
         self.handshake = handshake
@@ -183,7 +188,7 @@ class Dialled:
 
     @property
     def tcp_descriptor(self) -> int:
-        """That of the connection which leaves this host; -1 before there is one."""
+        """The descriptor of the TCP connection that leaves this host; -1 before there is one."""
         return self._connection if self.bridge is None else self.bridge.outer_descriptor
 
     def close(self, linger_ms: int) -> None:

@@ -17,9 +17,13 @@ from mesos_actor.protocol.resources.ranges import Ranges, canonical
 from mesos_actor.protocol.senders import Sender
 
 ACCESS_KEY = "access"
+"""The key of the agent's record that holds the access table."""
 CLIENTS_KEY = "client-keys"
+"""The key of the agent's record that holds the users' public keys."""
 KEYS_PORT = local("keys")
+"""The address of the port that admits users' keys."""
 MIN_DEFAULT_DISK_MIB = 100
+"""The least disk that a team's container gets if it requests none."""
 
 
 def with_team_defaults(resources: Resources, owner: str, access: Access, settings: AgentSettings) -> Resources:
@@ -71,7 +75,9 @@ class AgentKeys:
 
     def __init__(self, has_port: bool) -> None:
         self.digest = "unknown" if has_port else ""
-        """It is not persisted: after a restart the leader repeats what the port may have failed to write."""
+        """The digest of the keys that were passed on. It is not persisted: after a restart the leader repeats what the
+        port may have failed to write.
+        """
         self._record = ClientKeysRecord(())
 
     @property

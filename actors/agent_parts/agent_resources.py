@@ -47,12 +47,17 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.mounts import mounts_of
 
 VOLUMES = local("volumes")
+"""The address of the port that manages volumes' directories."""
 TRANSFERS = local("transfers")
+"""The address of the port that copies volumes between hosts."""
 REST_TIMER = "volume-rest:"
 """Timer prefix, followed by the volume's name."""
 REST_FACTOR = 3
-"""After a scan, a volume is not scanned for this many times as long, so short tasks cannot keep the agent scanning."""
+"""The pause after a volume's scan, as a multiple of the scan's duration. So short tasks cannot keep the agent
+scanning.
+"""
 RESOURCES_KEY = "resources"
+"""The key of the agent's record that holds its reservations and volumes."""
 RETRY_US = 10 * SECOND_US
 """Interval at which a directory that could not be created or deleted is tried again."""
 OUTDATED = "The agent's reservations or volumes are not those of the offer"
@@ -68,7 +73,7 @@ Key = tuple[str, str]
 
 
 class Gauge(msgspec.Struct, eq=False):
-    """What the agent knows of one volume's use."""
+    """The measured disk use of one volume on an agent."""
 
     directory: VolumeDirectory
     size_bytes: int = 0
@@ -93,7 +98,9 @@ class Gauge(msgspec.Struct, eq=False):
 
 
 class VolumeSizes:
-    """Measures the volumes, and decides who may write to them. `tell` sends `report` to the leader."""
+    """The agent's part that measures its volumes, and decides who may write to them. `tell` sends `report` to the
+    leader.
+    """
 
     def __init__(self, settings: AgentSettings, workload: Workload, tell: Callable[[Context], None]) -> None:
         self._is_enforced = settings.isolation != "process"
@@ -121,7 +128,7 @@ class VolumeSizes:
             ctx.set_timer("measure-volumes", self._interval_us)
 
     def report(self) -> tuple[tuple[str, str, int], ...]:
-        """The value of `Pong.volumes`."""
+        """Return the volumes' sizes for the leader, as `Pong.volumes`."""
         return tuple(
             (gauge.directory.role, gauge.directory.volume_id, used)
             for gauge in self._gauges.values()
@@ -235,7 +242,9 @@ def _problem(gauge: Gauge, command: Command) -> str:
 
 
 class AgentResources:
-    """The agent's `total`: its declared resources after all operations."""
+    """The agent's part that applies reservations and volume operations. `total` is its declared resources after all
+    operations.
+    """
 
     def __init__(
         self,
@@ -253,7 +262,7 @@ class AgentResources:
         self._conditions = conditions
         self.record = ResourcesRecord()
         self.declared = settings.resources
-        """Those of the settings, without the GPUs that have gone."""
+        """The resources of the settings, without the GPUs that have gone."""
         self.total = settings.resources
         self.volumes: dict[Key, Resource] = {}
         #: The moves from before this start. Their keys and their progress are lost.
@@ -265,7 +274,7 @@ class AgentResources:
         self._adopt(ctx, self.record)
 
     def load(self, ctx: Context, record: object) -> None:
-        """Continue from the recovery state, if `record` is that."""
+        """Restore the resources from a recovered record, if `record` is the one that holds them."""
         if isinstance(record, ResourcesRecord):
             self._interrupted = {move.move_id for move in record.moves}
             self._adopt(ctx, record)
@@ -368,7 +377,7 @@ class AgentResources:
 
     @timer("tend-volumes")
     def tend(self, ctx: Context, _rest: str = "") -> None:
-        """Ask the port for all work that it has not confirmed."""
+        """Ask the volumes' port for all work that it has not confirmed."""
         for directory in self.record.to_create:
             ctx.send(VOLUMES, TendVolume("create", directory))
         for directory in self.record.to_delete:

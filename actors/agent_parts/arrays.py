@@ -1,4 +1,6 @@
-"""An array on its agent (protocol/arrays.py): one record in place of two for each of its instances."""
+"""An agent's compact storage of a task array (protocol/arrays.py): one record for the array, in place of two for each
+instance.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +29,9 @@ def history_of(end: InstanceEnd) -> list[Change]:
 
 
 class Array:
-    """The present content of an ArrayRecord. The record stays until no instance is open, or is among the ended tasks
-    that the agent remembers."""
+    """The state of a task array on an agent: the present content of its ArrayRecord. The record stays until no instance
+    is open, or is among the ended tasks that the agent remembers.
+    """
 
     def __init__(self, record: ArrayRecord) -> None:
         self._record = record

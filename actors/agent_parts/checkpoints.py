@@ -63,16 +63,21 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 
 PREFIX = "checkpoint/"
+"""The prefix of the keys of the agent's checkpoint records."""
 TIMER = "checkpoints"
+"""The timer that deletes unused checkpoint directories and reports to the leader."""
 BUSY_US = SECOND_US
+"""The interval of checkpoint reports while a launch or a copy waits for the leader."""
 IDLE_US = 10 * SECOND_US
-"""The intervals of reports while something waits for the leader, and otherwise."""
+"""The interval of checkpoint reports while nothing waits for the leader."""
 FULL_DISK_US = 60 * SECOND_US
-"""When a disk has stayed full for this long, the checkpoints of ended jobs go early, oldest first. Those
-of jobs with unfetched output files stay."""
+"""How long a disk must stay full before the checkpoints of ended jobs are deleted early, oldest first. Those of jobs
+with unfetched output files stay.
+"""
 MAX_PARTS = 1_000
-"""Of one user on one agent, since each report lists all parts. Beyond that, those of the user's ended jobs go early,
-unless a job has unfetched output files."""
+"""The most checkpoint parts of one user on one agent, since each report lists all parts. Beyond that, those of the
+user's ended jobs go early, unless a job has unfetched output files.
+"""
 
 
 class _Held(msgspec.Struct):
@@ -85,7 +90,7 @@ class _Held(msgspec.Struct):
 
 
 class Checkpoints:
-    """The folders of this agent."""
+    """The agent's part that manages the checkpoint folders of its tasks."""
 
     def __init__(
         self,
@@ -99,7 +104,7 @@ class Checkpoints:
         self._unfetched_jobs = unfetched_jobs
         self.kept_ms = settings.gc_delay_ms
         self.evacuation: str | None = None
-        """The leader's last word on a drain, as in CheckpointSteps."""
+        """The leader's latest report on a drain, as in CheckpointSteps."""
         self._registration = registration
         self._workload = workload
         self._conditions = conditions
@@ -448,7 +453,9 @@ class Checkpoints:
             ctx.set_timer(TIMER, BUSY_US if self._held or self._copies else IDLE_US)
 
     def _report_waits(self, ctx: Context) -> None:
-        """`why` shows a copy like a download, and a gang's `start_timeout` waits for it."""
+        """Report the launches that wait for a checkpoint. `why` shows a copy like a download, and a gang's
+        `start_timeout` waits for it.
+        """
         slow = tuple(
             SlowContainer(container_id, held.text, held.since_us, FetchState.ADVANCING)
             for held in self._held.values()

@@ -29,7 +29,9 @@ START_INTERVAL_MS = 2_000
 
 
 class Checks:
-    """Reports changed results, and kills a task whose health check has failed too often."""
+    """The agent's part that reports changed results of tasks' checks, and kills a task whose health check has failed
+    too often.
+    """
 
     def __init__(self, reports: StatusUpdates, tasks: Tasks, sessions: ExecSessions, workload: Workload) -> None:
         self._reports = reports

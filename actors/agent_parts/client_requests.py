@@ -52,13 +52,15 @@ from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_fo
 from mesos_actor.protocol.senders import Sender
 
 SANDBOX = local("sandbox")
+"""The address of the port that reads sandboxes."""
 SOME_CONTAINERS = OperationId("some")
+"""The operation id of a measurement of only some containers."""
 MAX_WAITING = 1_000
 """Limit on pending requests; further ones are refused as `full`. A client gets half of what others leave."""
 DEADLINE_US = 10_000_000
 """Timeout for a port's reply; after it, the request is dropped to make space for others."""
 USAGE_MAX_AGE_US = 1_000_000
-"""A measurement of the containers is reused for this long (Mesos: 15 s)."""
+"""How long a measurement of the containers is reused (Mesos: 15 s)."""
 MAX_READ_BYTES = PIECE_BYTES
 """Limit on the file data in one reply."""
 
@@ -71,14 +73,16 @@ class UsageRow(Usage, frozen=True, kw_only=True):
     executor_id: str
     name: str
     gpus: int = 0
-    """How many GPUs it has. The following are sums over those, and None unless they are measured."""
+    """How many GPUs the container has. The following fields are sums over those GPUs, and None unless they are
+    measured.
+    """
     gpu_percent: int | None = None
     gpu_memory_bytes: int | None = None
     gpu_time_ms: int | None = None
 
 
 class CompletedRow(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One row of `completed`."""
+    """One row of an agent's query `completed`: a recently ended task."""
 
     container_id: str
     framework_id: str
@@ -143,7 +147,9 @@ class _Pending(msgspec.Struct, frozen=True):
 
 
 class ClientRequests:
-    """Pending requests, oldest first, and the latest usage measurement."""
+    """The agent's part that serves clients' file reads and queries. It holds the pending requests, oldest first, and
+    the latest usage measurement.
+    """
 
     def __init__(self, workload: Workload, gpu_use: GpuUse, kept_ms: int) -> None:
         self.kept_ms = kept_ms
@@ -205,7 +211,7 @@ class ClientRequests:
             ctx.send(SANDBOX, replace(message, operation_id=name))
 
     def _note_consumed(self, ctx: Context, read: ReadFile) -> None:
-        """Only the word of the job's owner counts."""
+        """Note how much of a stream was consumed. Only a read by the job's owner counts."""
         run = self._workload.containers.get(read.container_id)
         if read.consumed_bytes is None or not isinstance(run, TaskRun) or read.path not in STREAMS:
             return
@@ -216,8 +222,10 @@ class ClientRequests:
 
     @handles(FindRemovals, sender=Sender.ANYBODY)
     def on_find_removals(self, ctx: Context, sender: Address, message: FindRemovals) -> None:
-        """A job's owner is forgotten after the job's last sandbox, and must still learn what has happened. So without
-        a known owner, any user who has a container's id is told whether, when and why its sandbox was removed."""
+        """Answer which sandboxes were removed. A job's owner is forgotten after the job's last sandbox, and must still
+        learn what has happened. So without a known owner, any user who has a container's id is told whether, when and
+        why its sandbox was removed.
+        """
         is_unowned = _info_of(self._workload, message.framework_id) is UNKNOWN
         is_allowed = is_unowned or may_see(self._workload, ctx.principal, message.framework_id, ContainerId(""))
         if not is_allowed or ctx.principal.startswith(EXECUTOR_PRINCIPAL):

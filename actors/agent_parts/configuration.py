@@ -44,19 +44,25 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.rules import command_error
 
 TEMPLATES = local("templates")
+"""The address of the port that renders templates."""
 POLL_TIMER = "endpoints"
+"""The timer that asks the leader for services' endpoints."""
 POLL_US = SECOND_US // 2
-"""Well below a service's shutdown delay, within which a proxy must have dropped an instance."""
+"""The interval at which an agent polls a service's endpoints. Well below a service's shutdown delay, within which a
+proxy must have dropped an instance.
+"""
 POLL_PER_ENDPOINT_US = 1_000
-"""A long list is asked for less often, which bounds an agent's share of the leader's time."""
+"""The poll interval for each endpoint in a list. A long list is asked for less often, which bounds an agent's share of
+the leader's time.
+"""
 SLOW_POLL_US = 5 * SECOND_US
-"""For tasks that can only be replaced, and after a failed rendering."""
+"""The interval at which endpoints are polled for tasks that can only be replaced, and after a failed rendering."""
 WAIT_US = 30 * SECOND_US
 """How long a launch waits for a service. It then fails, which frees its resources and shows the reason."""
 SETTLE_US = SECOND_US
-"""A program gets this long to install its signal handlers."""
+"""The time that a program gets to install its signal handlers."""
 REMIND_US = 30 * SECOND_US
-"""The interval of `Status.outdated`: a scheduler may be busy with an update, or be restarted."""
+"""The interval at which `Status.outdated` is repeated: a scheduler may be busy with an update, or be restarted."""
 
 
 class _Entry(msgspec.Struct, eq=False):
@@ -88,7 +94,9 @@ class _Entry(msgspec.Struct, eq=False):
 
 
 class Configuration:
-    """The held launches, and the running tasks that name services."""
+    """The agent's part that holds launches until their services and templates are ready, and tracks the running tasks
+    that name services.
+    """
 
     def __init__(
         self,
@@ -195,7 +203,7 @@ class Configuration:
             del self._entries[run.container_id]
 
     def _fail(self, ctx: Context, entry: _Entry, text: str) -> None:
-        """The task ends in a later turn, when the rest of its group is known and can end with it."""
+        """Fail a held task. It ends in a later turn, when the rest of its group is known and can end with it."""
         del self._entries[entry.run.container_id]
         ctx.send(local(ctx.name), ContainerFailed(entry.run.container_id, "sandbox", text))
 

@@ -37,20 +37,25 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.senders import Sender
 
 DISK = local("disk")
+"""The address of the port that watches free disk space."""
 CONDITION = "disk-full"
+"""The kind of the condition that reports a full disk."""
 MEASURE_AGAIN_US = 10_000_000
 """Delay before the next attempt, when nothing was worth deleting or killing."""
 LAUNCH_SPACE_FACTOR = 4
-"""Failed launches free at most this many times `disk_low_bytes`. A larger download takes so long that the disk is seen
-to fill, and space is made while the download runs."""
+"""The most space that failed launches free, as a multiple of `disk_low_bytes`. A larger download takes so long that the
+disk is seen to fill, and space is made while the download runs.
+"""
 MAX_RELAUNCHES = 5
+"""The most times that a job's launch gets another chance after running out of space. Some files never fit."""
 MAX_RELAUNCHED_JOBS = 100
-"""A job's fetches get another chance so many times, which is counted for so many jobs. Some files never fit."""
+"""The most jobs whose relaunches after a full disk are counted."""
 
 
 class DiskPressure:
-    """Tracks whether the disk is full, and the pending requests to free space. `on_removed` is told of removed
-    sandboxes, and `report_failure` ends the task of a failed launch."""
+    """The agent's part that tracks whether its disk is full, and its pending requests to free space. `on_removed` is
+    told of removed sandboxes, and `report_failure` ends the task of a failed launch.
+    """
 
     def __init__(
         self,
@@ -181,7 +186,9 @@ class DiskPressure:
 
     @on_event("container_exited")
     def on_container_exited(self, _ctx: Context, exited: ContainerExited) -> None:
-        """A task that has succeeded before its kill arrived keeps its sandbox, like any other finished task."""
+        """Handle a container's exit. A task that has succeeded before its kill arrived keeps its sandbox, like any
+        other finished task.
+        """
         has_succeeded = exited.exit_status == 0 and not (exited.killed or exited.limitation)
         if has_succeeded and self._ending is not None and self._ending[1] == exited.container_id:
             self._ending = None

@@ -17,12 +17,15 @@ from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.exec_sessions import AttachContainer, SignalContainer, StartExec, StartForward
 
 TIMER = "exec-audit"
+"""The timer that sends the collected audit reports."""
 MAX_HELD = 50
-"""Waiting reports of one principal, kind and outcome; the oldest is dropped. So cheap requests hide no exec."""
+"""The most waiting audit reports of one principal, kind and outcome; the oldest is dropped. So cheap requests hide no
+exec.
+"""
 
 
 class ExecAudit:
-    """A part of the agent."""
+    """The agent's part that reports exec, attach, forward and signal requests to the leader's audit log."""
 
     def __init__(self, registration: Registration, workload: Workload) -> None:
         self._registration = registration

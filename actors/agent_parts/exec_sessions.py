@@ -58,29 +58,37 @@ from mesos_actor.protocol.validation.network import MAX_PORT
 from mesos_actor.protocol.validation.templates import MAX_SIGNAL
 
 EXEC = local("exec")
+"""The address of the port that runs exec sessions."""
 MAX_SESSIONS = 192
 """Limit on running sessions; each has a supervising process."""
 MAX_SESSIONS_PER_TEAM = 48
+"""The most running sessions of one team on an agent."""
 MAX_SESSIONS_PER_PRINCIPAL = 16
+"""The most running sessions of one user on an agent."""
 STEPS_PER_CPU = 4
-"""Sessions of steps that a task may have beside those, for each whole CPU."""
+"""The sessions for job steps that a task may have for each whole CPU, beside its other sessions."""
 MAX_STEP_SESSIONS = 1_024
-"""Of all tasks."""
+"""The most sessions for job steps, of all tasks together."""
 MAX_PAID_SESSIONS = 1_024
-"""Of all tasks: the sessions that a task has paid for, one for each whole CPU and at least one. A team gets half of
-what the other teams leave. Further sessions count against the limits above."""
+"""The most sessions, of all tasks together, that count against tasks' own allowances: one for each whole CPU, and at
+least one. A team gets half of what the other teams leave. Further sessions count against the limits above.
+"""
 MAX_ENDED = 1_000
-"""Ended sessions whose exit status is kept."""
+"""The most ended sessions whose exit status is kept."""
 MAX_PENDING_SIGNALS = 1_000
+"""The most signal requests that wait for the port's answer."""
 SILENCE_TIMER = "exec:"
+"""Timer prefix, followed by the session's name: ends the session of a silent client."""
 MAX_SILENCE_US = 30 * SECOND_US
-"""A ZeroMQ client that is silent for this long loses its session."""
+"""How long a ZeroMQ client may be silent before it loses its session."""
 CAUSE_TIMER = "exec-cause:"
+"""Timer prefix, followed by the session's name: ends the wait for the cause of its task's end."""
 CAUSE_WAIT_US = 3 * SECOND_US
 """How long a session whose task has ended waits for the containerizer to say why."""
 KILLED = 9
 """The wait status of a session that the agent has closed."""
 NO_ID = OperationId("")
+"""The operation id of a result that answers no request."""
 
 OnResult = Callable[[Context, ExecResult], None]
 Start = StartExec | AttachContainer | StartForward
@@ -89,7 +97,9 @@ _EVENTS = {SpawnExec: "exec", OpenAttachment: "attach", OpenForward: "forward"}
 
 
 class ExecRefused(MesosActorError):
-    """A request is refused. `reason`: `unknown-container`, `unauthorized`, `invalid`, `unsupported` or `full`."""
+    """The error with which an agent refuses a request about an exec session. `reason`: `unknown-container`,
+    `unauthorized`, `invalid`, `unsupported` or `full`.
+    """
 
     def __init__(self, reason: str, text: str) -> None:
         super().__init__(text)
@@ -97,18 +107,18 @@ class ExecRefused(MesosActorError):
 
 
 class _NotOwner(ExecRefused):
-    """The container runs, but the principal may not act in it."""
+    """The error for a container that runs, but in which the principal may not act."""
 
 
 class _Slot(NamedTuple):
-    """What a request shares with its repeats. `place` is a write's offset, or a read's number."""
+    """The key that a request shares with its repeats. `place` is a write's offset, or a read's number."""
 
     kind: type[Message]
     place: int | None = None
 
 
 class ExecSession(msgspec.Struct):
-    """One session, running or ended."""
+    """One exec session in a container, running or ended."""
 
     principal: Principal
     """The client that started it."""
@@ -123,13 +133,13 @@ class ExecSession(msgspec.Struct):
     on_end: OnResult | None = None
     """Called once with `end`, whether or not a request is waiting."""
     is_step: bool = False
-    """It counts against its task, and not against `account`."""
+    """Whether the session is a job step, which counts against its task and not against `account`."""
     is_paid: bool = False
-    """The same, for a session that is no step; see MAX_PAID_SESSIONS."""
+    """Whether the session counts against its task although it is no step; see MAX_PAID_SESSIONS."""
     run: TaskRun | None = None
-    """Its task, until the session ends. None for an executor's container."""
+    """The session's task, until the session ends. None for an executor's container."""
     is_of_a_person: bool = False
-    """See `SpawnExec.is_of_a_person`."""
+    """Whether a person uses the session; see `SpawnExec.is_of_a_person`."""
     has_missed_stop: bool = False
     """It began after its task's stop signal, which therefore has not reached its command. Its success counts, but it
     may fail only because the task's servers have stopped."""
@@ -140,7 +150,9 @@ class ExecSession(msgspec.Struct):
 
     @property
     def notice(self) -> str:
-        """`ExecResult.notice`. A client that asks only after the end must also learn why the task was ended."""
+        """Return the text of `ExecResult.notice`. A client that asks only after the end must also learn why the task
+        was ended.
+        """
         if self.end is not None:
             return self.end.notice
         return "" if self.run is None else idle_notice(self.run)
@@ -159,7 +171,7 @@ def end_of(exited: ContainerExited, session: str = "") -> ExecResult:
 
 
 class ExecSessions:
-    """The sessions of one agent."""
+    """The agent's part that manages exec sessions, attachments, port forwards and signals."""
 
     def __init__(self, registration: Registration, workload: Workload, settings: AgentSettings) -> None:
         self._settings = settings
@@ -304,7 +316,9 @@ class ExecSessions:
         return alike < max(1, cpus) and not is_full
 
     def _check_limits(self, session: ExecSession) -> None:
-        """Forwards stay open for days and have no process, so they are counted apart from the other sessions."""
+        """Check the limits on sessions. Forwards stay open for days and have no process, so they are counted apart from
+        the other sessions.
+        """
         team_of = self._workload.access.team_of
         counted = [other for other in self._running.values() if not (other.is_step or other.is_paid)]
         alike = [other for other in counted if other.is_forward == session.is_forward]
@@ -508,7 +522,9 @@ class ExecSessions:
                     then(ctx, result)
 
     def _on_wait_status(self, ctx: Context, result: ExecResult) -> None:
-        """A command may answer its task's stop signal with any status, even 0, so none counts after that signal."""
+        """Handle the exit of a session's command. A command may answer its task's stop signal with any status, even 0,
+        so none counts after that signal.
+        """
         session = self._running.get(result.session)
         if session is None or not session.is_of_a_person:
             self._end(ctx, result)

@@ -73,7 +73,7 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TELLABLE, Reason, Source, TaskState
 
 MAX_TIMESTAMP_US = 10**17
-"""In the year 5138; every format of dates can show it."""
+"""The latest time that an executor may report. It is in the year 5138; every format of dates can show it."""
 _CODES = range(-(1 << 31), 1 << 31)
 """Exit statuses, signals and results of checks: 32 bits, as in Mesos' messages."""
 
@@ -117,35 +117,41 @@ def _code(value: int | None) -> int | None:
 
 
 MAX_UPDATE_NAME = 255
-"""Longer update ids are refused, because they are stored to detect duplicates."""
+"""The longest id of an executor's update. Longer ids are refused, because they are stored to detect duplicates."""
 _ENDS = TELLABLE - {TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING}
 KILLED_QUEUED = TaskOutcome(
     TaskState.KILLED, Reason.TASK_KILLED_DURING_LAUNCH, "Killed before it was delivered to the executor"
 )
+"""The outcome of a task that is killed before it reaches its executor."""
 
 
 REGISTRATION_TIMER = "executor:"
 """Timer prefix, followed by the container id: the executor's registration deadline."""
 IMAGE_PULL_MS = 3_600_000
-"""Added to that deadline until the container of an executor with an image has started."""
+"""The extra time for an executor's registration, until the container of an executor with an image has started."""
 SHUTDOWN_TIMER = "shutdown:"
 """Timer prefix, followed by the container id: the executor's shutdown deadline."""
 
 RECONCILE_TIMER = "reconcile-executor:"
 """Timer prefix, followed by the container id: the deadline for an update after a launch or a kill."""
 RECONCILE_US = 10_000_000
-"""If a launched task has no update or a killed task has not ended after this time, the executor is reconciled."""
+"""The time after which an executor is reconciled if a launched task has no update, or a killed task has not ended."""
 
 DUPLICATE_TIMER = "duplicate:"
 """Timer prefix, followed by the container id: the deadline for ending the tasks whose ids are in use elsewhere."""
 DUPLICATE_GRACE_US = 5_000_000
-"""The executor does not choose this time, because the resources of such tasks are on offer to others already."""
+"""The time that an executor has to end a task whose id is in use elsewhere. The executor does not choose this time,
+because the task's resources are on offer to others already.
+"""
 
 STDERR_TIMER = "executor-stderr:"
 """Timer prefix, followed by the container id: the deadline for reading a failed executor's last error."""
 STDERR_WAIT_US = 2_000_000
+"""How long the agent waits for the read of a failed executor's stderr."""
 STDERR_TAIL_BYTES = 8_192
+"""How much of the end of a failed executor's stderr is read."""
 MAX_ERROR_CHARS = 800
+"""The most characters of a failed executor's last error line that are reported."""
 
 MAX_RESENT_UPDATES = 1_000
 """Limit on updates accepted from one registration. The rest stay unacknowledged, so the executor retries them."""
@@ -153,17 +159,21 @@ MAX_RESENT_UPDATES = 1_000
 NOT_REGISTERED = TaskOutcome(
     TaskState.FAILED, Reason.EXECUTOR_REGISTRATION_TIMEOUT, "The executor did not register with the agent in time"
 )
+"""The outcome of the tasks of an executor that has not registered in time."""
 NOT_REREGISTERED = TaskOutcome(
     TaskState.GONE, Reason.EXECUTOR_REREGISTRATION_TIMEOUT, "The executor did not come back to the agent in time"
 )
+"""The outcome of the tasks of an executor that has not registered again in time."""
 IMPOSTOR = TaskOutcome(
     TaskState.FAILED, Reason.EXECUTOR_TERMINATED, "The executor was killed because it claimed to be another executor"
 )
+"""The outcome of the tasks of an executor that has claimed another's container."""
 KEPT_DUPLICATE = TaskOutcome(
     TaskState.FAILED,
     Reason.EXECUTOR_TERMINATED,
     "The executor was killed because it did not end a task whose id is in use on another host; use each task id once",
 )
+"""The outcome of the tasks of an executor that has not ended a duplicate task in time."""
 
 
 class Executors:
@@ -497,14 +507,16 @@ class Executors:
     def await_end_of_duplicate(self, ctx: Context, executor: Executor, run: TaskRun) -> None:
         """Kill the executor unless `run` ends within DUPLICATE_GRACE_US.
 
-        For an executor that may still reconnect, that time begins when the executor does so and hears of the kill.
+        For an executor that may still reconnect, that time begins when the executor does so and learns of the kill.
         """
         run.is_duplicate = True
         if executor.address or executor.stopping:
             self._start_duplicate_deadline(ctx, executor, run)
 
     def _start_duplicate_deadline(self, ctx: Context, executor: Executor, run: TaskRun) -> None:
-        """Only once for a task, so that reconnecting gains the executor no time."""
+        """Start the deadline for ending a duplicate, only once for a task, so that reconnecting gains the executor no
+        time.
+        """
         if run.is_duplicate and not run.has_duplicate_deadline:
             run.has_duplicate_deadline = True
             ctx.set_timer(f"{DUPLICATE_TIMER}{executor.container_id}/{run.task.task_id}", DUPLICATE_GRACE_US)

@@ -1,4 +1,4 @@
-"""A success is reported only when the task's files are on disk. Otherwise a power cut would leave them empty.
+"""Syncs a task's files to disk before the agent reports its success. Otherwise a power cut would leave the files empty.
 
 1. A command exits with 0, or an executor says that a task has finished.
 2. The port `sync` writes the sandbox and the volumes to disk. Meanwhile the task counts as running, but the next
@@ -39,17 +39,25 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 SYNC = local("sync")
+"""The address of the port that syncs files to disk."""
 TIMER = "slow-syncs"
+"""The timer that checks for slow syncs."""
 CONDITION = "slow-sync"
+"""The kind of the condition that reports slow syncs."""
 LOOK_US = 10 * SECOND_US
+"""The interval of the checks for slow syncs."""
 SLOW_US = 60 * SECOND_US
-"""A longer sync is shown by `status`, and is no longer waited for if somebody has killed its task."""
+"""The time after which a sync counts as slow: `status` shows it, and it is no longer waited for if somebody has killed
+its task.
+"""
 SHARE_US = 50_000
-"""A task that holds no resources any more waits this long for others, because one sync for all costs much less."""
+"""How long a task that holds no resources any more waits for others to share its sync, because one sync for all costs
+much less.
+"""
 LOST_IN_REBOOT = "it had exited with 0, but the host went down before its files were known to be on disk"
 
 AfterSync = Callable[[Context, str], None]
-"""Gets the reason why the files may not be on disk, which is empty if they are."""
+"""A callback for the end of a sync. It gets the reason why the files may not be on disk, which is empty if they are."""
 
 
 def unsynced_outcome(error: str) -> TaskOutcome:
@@ -69,18 +77,18 @@ def sync_output(ctx: Context, run: TaskRun, exited: ContainerExited) -> None:
 
 
 class _Sync(msgspec.Struct, eq=False):
-    """The request that the port works on for one container."""
+    """The sync in progress for one container."""
 
     container: TaskRun | Executor
     number: int
     since_us: int
     waiting: list[AfterSync]
     later: list[AfterSync] = []
-    """For an executor's tasks that have finished since the request. They share the next one."""
+    """The callbacks of an executor's tasks that have finished since the request. They share the next one."""
 
 
 class FileSyncs:
-    """The syncs in progress, at most one for each container."""
+    """The agent's part that syncs tasks' files to disk. At most one sync is in progress for each container."""
 
     def __init__(
         self, boot_id: str, registration: Registration, resources: AgentResources, conditions: Conditions

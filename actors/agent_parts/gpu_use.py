@@ -1,4 +1,4 @@
-"""What the agent makes of the readings of its GPUs: the host's attributes, and the use of each container.
+"""An agent's GPU readings, turned into the host's attributes and each container's GPU use.
 
 A container has whole cards, so the use of its cards counts as its own.
 """
@@ -24,10 +24,11 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_AGE_US = 4 * GPU_INTERVAL_US
-"""An older reading says nothing about the present."""
+"""The age after which a GPU reading says nothing about the present."""
 SAVE_US = 60 * SECOND_US
-"""A crash of the agent loses at most this much of a task's measured time."""
+"""The interval at which a task's measured GPU time is persisted, and so the most that a crash loses."""
 MAX_IDLE_PERCENT = 2
+"""The highest utilization at which a GPU counts as idle."""
 _BRANDS = ("nvidia", "geforce", "tesla", "quadro", "amd", "radeon", "instinct")
 _VARIANTS = ("ti", "super", "ada", "blackwell", "xt", "xtx")
 
@@ -60,14 +61,14 @@ class ContainerGpus(msgspec.Struct, frozen=True):
 
     count: int
     busy_percent: int
-    """The sum over its cards; likewise the next."""
+    """The utilization, summed over the container's cards, as the next field is too."""
     used_bytes: int | None
     idle_since_us: int
     """Since when every reading has found all of its cards idle."""
 
 
 class GpuUse:
-    """Keeps the last reading, and adds it to the tasks' totals."""
+    """The agent's part that keeps the last reading of its GPUs, and adds it to the tasks' totals."""
 
     def __init__(
         self, settings: AgentSettings, registration: Registration, streams: UpdateStreams, workload: Workload

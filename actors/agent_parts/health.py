@@ -1,4 +1,4 @@
-"""What the agent makes of its host's health: resources that are fewer than last time, and GPUs that have gone.
+"""An agent's reactions to its host's health: resources that have shrunk since the last start, and GPUs that have gone.
 
 The port `health` counts the GPUs. When the count changes, the agent registers again with the GPUs that are left, so the
 leader offers and plans with those alone. A program usually notices a lost GPU before the next regular count does. So
@@ -35,19 +35,27 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 HEALTH = local("health")
+"""The address of the port that checks the host's health and counts its GPUs."""
 COUNT_TIMER = "count-gpus"
+"""The timer that ends the wait for a count of the GPUs."""
 COUNT_TIMEOUT_US = 5 * SECOND_US
-"""How long ends wait for a count. A broken driver may never answer."""
+"""How long the reports of tasks' ends wait for a count of the GPUs. A broken driver may never answer."""
 HARM_US = 900 * SECOND_US
-"""A task that outlives a GPU by this long was not harmed. PyTorch waits ten minutes for a rank that hangs in NCCL."""
+"""The time after a GPU's loss within which a task's failure is blamed on that loss. PyTorch waits ten minutes for a
+rank that hangs in NCCL.
+"""
 STRANDED_US = 60 * SECOND_US
 """How long a container may run on without its card. One wrong count must not cost a week's training."""
 MIN_HANG_PERCENT = 25
 """The part of a time limit that a hang must have taken to be blamed. A minute's hang must not repeat a week's work."""
 RANK_SKEW_US = 5 * SECOND_US
-"""The ranks of a gang start at slightly different times, so the first rank's limit stops the others before theirs."""
+"""The allowance for the skew between ranks' time limits. The ranks of a gang start at slightly different times, so the
+first rank's limit stops the others before theirs.
+"""
 MEM_TOLERANCE_PERCENT = 3
-"""Each kernel keeps a different amount for itself. One module of 24 is more than this."""
+"""How much a host's memory may shrink without a report. Each kernel keeps a different amount for itself. One module of
+24 is more than this.
+"""
 
 
 def lost_resources(before: Resources, now: Resources) -> list[str]:
@@ -81,7 +89,9 @@ class _HeldEnd(msgspec.Struct, frozen=True):
 
 
 class Health:
-    """The conditions `fewer-resources` and `gpus`, and the ends that wait for a count of the GPUs."""
+    """The agent's part that reports lost resources and GPUs (the conditions `fewer-resources` and `gpus`), and holds
+    tasks' ends until the GPUs are counted.
+    """
 
     def __init__(
         self,
@@ -122,7 +132,7 @@ class Health:
         self._conditions.report(ctx, FEWER_RESOURCES, text, blocks_launches=not self._registration.is_only_host)
 
     def accept_resources(self, ctx: Context) -> None:
-        """Take what the host has now as right."""
+        """Accept the host's present resources as its normal ones."""
         self._remember_resources(ctx)
         self._conditions.clear(ctx, FEWER_RESOURCES)
 
@@ -150,7 +160,9 @@ class Health:
         return replace(outcome, state=TaskState.GONE, reason=Reason.NONE, message=f"{cause} {outcome.message}")
 
     def _has_lost_gpu(self, ctx: Context, run: TaskRun) -> bool:
-        """Any GPU of the host counts, because a driver that loses one card often fails the programs on the others."""
+        """Whether a lost GPU may have harmed the task. Any GPU of the host counts, because a driver that loses one card
+        often fails the programs on the others.
+        """
         if run.container_id in self._stranded_since_us:
             return True
         lost_us = self._registration.identity.gpu_lost_us
@@ -241,7 +253,9 @@ class Health:
             self._resources.declare(ctx, declared)
 
     def _resources_to_declare(self, ending: Container[ContainerId] = ()) -> Resources:
-        """The leader must not learn that it has lost what a task still holds."""
+        """Return the resources to declare to the leader. The leader must not learn that it has lost what a task still
+        holds.
+        """
         staying = (entry for name, entry in self._workload.containers.items() if entry.gpus and name not in ending)
         in_use = sum(held_by(entry).scalar("gpus") for entry in staying)
         return with_gpus(self._settings.resources, max(self._present_gpus, -(-in_use // MILLI)))

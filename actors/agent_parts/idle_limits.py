@@ -30,12 +30,17 @@ from mesos_actor.protocol.messages.containers import Usage
 from mesos_actor.protocol.task_state import Notice, TaskState
 
 IDLE_TIMER = "idle"
+"""The timer for the next measurement of tasks with an idle limit."""
 MIN_INTERVAL_US = 2 * SECOND_US
+"""The shortest interval between measurements of a task with an idle limit."""
 MAX_INTERVAL_US = 60 * SECOND_US
+"""The longest interval between measurements of a task with an idle limit."""
 MAX_NOTICE_S = 900
+"""The longest time between an idle task's warning and its kill."""
 MAX_IDLE_CPU_PERCENT = 2
-"""Of one core. A notebook server that only waits stays below this."""
+"""The most CPU that an idle task uses, in percent of one core. A notebook server that only waits stays below this."""
 MAX_IDLE_BYTES_PER_S = 100_000
+"""The most disk traffic of a task that counts as idle."""
 UNMEASURED = "The task's idle limit has no effect, because the use of its GPUs cannot be measured"
 
 
@@ -68,7 +73,7 @@ def _was_quiet(before: Usage | None, now: Usage | None, interval_us: int) -> boo
 
 
 class _Watch(msgspec.Struct):
-    """What is known about one task with an idle limit."""
+    """The measurements and the warning of one task with an idle limit."""
 
     run: TaskRun
     began_us: int
@@ -78,11 +83,13 @@ class _Watch(msgspec.Struct):
     warned_us: int | None = None
     measured_us: int = 0
     usages: dict[ContainerId, Usage | None] = {}
-    """Of the tasks of its group, at `measured_us`."""
+    """The usage of each task of its group, at `measured_us`."""
 
 
 class IdleLimits:
-    """Measures only while a task has an idle limit, and all containers at once."""
+    """The agent's part that warns and kills idle tasks. Measures only while a task has an idle limit, and all
+    containers at once.
+    """
 
     def __init__(
         self,
@@ -114,7 +121,7 @@ class IdleLimits:
             ctx.set_timer(IDLE_TIMER, due_us - ctx.now_us)
 
     def warned_tasks(self) -> tuple[tuple[FrameworkId, TaskId], ...]:
-        """Return `Pong.idle_tasks`."""
+        """Return the tasks that were warned of their idle limit, for `Pong.idle_tasks`."""
         runs = [watch.run for watch in self._watches.values() if watch.warned_us is not None]
         return tuple((run.framework_id, run.task.task_id) for run in runs[:MAX_FEW])
 
@@ -204,7 +211,7 @@ class IdleLimits:
 
 
 def _begin_watch(run: TaskRun, now_us: int) -> _Watch:
-    """A warning from before the agent's restart must be withdrawn."""
+    """Begin to watch a task. A warning from before the agent's restart must be withdrawn."""
     reason = next((reason for _, _, reason, _ in reversed(run.stream.history)), "")
     is_about_limit = reason in (Notice.IDLE_WARNING, Notice.IDLE_UNMEASURED)
     return _Watch(run, now_us, now_us, Notice(reason) if is_about_limit else Notice.NONE)

@@ -1,4 +1,6 @@
-"""Passes the leader's question for an image's digest to the containerizer, with the rights of a launch of the asker."""
+"""Passes the leader's request for an image's digest to the containerizer, with the rights that the requester's launch
+would have.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,9 @@ from mesos_actor.protocol.senders import Sender
 
 
 class ImageLookups:
-    """Keeps no answer: the leader asks again, or asks another agent, if one is lost."""
+    """The agent's part that looks up images' digests for the leader. It keeps no answer: if one is lost, the leader
+    asks again, or asks another agent.
+    """
 
     def __init__(self, workload: Workload) -> None:
         self._workload = workload

@@ -36,10 +36,12 @@ def volume_refusal(task: Task, principal: Principal, grants: Collection[str]) ->
 
 
 CONTAINERIZER = local("containerizer")
+"""The address of the containerizer, the port that runs containers."""
 
 BATCH_TASKS = 100
+"""The most tasks in one LaunchTasks."""
 BATCH_BYTES = 1 << 20
-"""One LaunchTasks holds at most this many tasks, and stops growing at this much task data."""
+"""The amount of task data at which a LaunchTasks takes no further task."""
 
 _SIGNALS = {
     1: "SIGHUP",

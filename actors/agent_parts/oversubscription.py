@@ -25,21 +25,28 @@ from mesos_actor.protocol.resources.bundle import MIB, MILLI, Resource, Resource
 from mesos_actor.protocol.resources.details import REVOCABLE
 
 KINDS = ("cpus", "mem")
+"""The resources that an agent may lend as revocable."""
 INTERVAL_US = 2_000_000
 """Interval of the measurements (Mesos: --oversubscribed_resources_interval, 15 s)."""
 SAMPLES = 5
-"""The estimate follows the highest of this many measurements. A younger container counts with at least its request."""
+"""The number of recent measurements whose highest the estimate follows. A younger container counts with at least its
+request.
+"""
 STEPS = 40
-"""The estimate is rounded down to this fraction of the agent's total, so that noise is not reported."""
+"""The number of steps into which the agent's total is divided. The estimate is rounded down to a step, so that noise is
+not reported.
+"""
 MAX_GRACE_MS = 3_000
 """Limit on the grace period of a revocable task: regular tasks already need its memory."""
 
 Load = tuple[int, ...]
-"""Thousandths of each of KINDS."""
+"""An amount of cpus and mem (KINDS), in thousandths."""
 
 
 class Oversubscription:
-    """Keeps the workload's `revocable` current, and calls `changed` when it changes."""
+    """The agent's part that estimates its revocable resources. It keeps the workload's `revocable` current, and calls
+    `changed` when that changes.
+    """
 
     def __init__(
         self,

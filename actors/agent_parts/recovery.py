@@ -41,18 +41,22 @@ from mesos_actor.protocol.messages.values import OutputLimit, TaskReport
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 RECOVER_TIMER = "recover"
+"""The timer that repeats the recovery request to the containerizer."""
 REPEAT_US = 5_000_000
 """Retry interval for the request to the containerizer."""
 MAX_UNANSWERED = 2
-"""After this many unanswered requests, the agent registers with its recorded state."""
+"""The number of unanswered recovery requests after which the agent registers with its recorded state."""
 
 EXECUTOR_VANISHED = TaskOutcome(
     TaskState.FAILED, Reason.EXECUTOR_TERMINATED, "The agent was restarted and no record of the executor is left"
 )
+"""The outcome of a task whose executor is gone after the agent's restart."""
 
 
 class Recovery:
-    """Runs once per incarnation. `running` is true while the request to the containerizer is pending."""
+    """The agent's part that recovers its tasks and executors, once after each restart. `running` is true while the
+    request to the containerizer is pending.
+    """
 
     def __init__(
         self, settings: AgentSettings, reports: StatusUpdates, tasks: Tasks, executors: Executors, workload: Workload

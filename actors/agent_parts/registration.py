@@ -1,4 +1,4 @@
-"""How an agent finds the leading master, registers, and notices that it must do so again.
+"""An agent's registration: it finds the leading master, registers, and notices when it must do so again.
 
 Source: Mesos src/slave/slave.cpp `doReliableRegistration`, `registered`, `ping`, `pingTimeout`.
 """
@@ -38,11 +38,15 @@ from mesos_actor.protocol.releases import Release, parse_release
 from mesos_actor.protocol.senders import Sender
 
 IDENTITY_KEY = "identity"
+"""The key of the record that holds the agent's identity."""
 REGISTER_TIMER = "register"
+"""The timer for the next attempt to register."""
 PING_TIMER = "ping"
+"""The timer that fires when the master's pings have stopped."""
 
 
 UNKNOWN_TERM = Term(0)
+"""The placeholder for a leader's term that is not known."""
 MAX_QUEUED_TASKS = 1_000
 """Limit on tasks whose launch waits for a pending registration; further ones are refused."""
 US_PER_TASK = 100
@@ -59,8 +63,11 @@ MAX_REDIAL_US = 4_000_000
 """The longest pause after a master could not be reached. The back-off spares a busy leader, not an absent one, and an
 agent must be back before the leader gives it up after an outage."""
 LEASE_PERCENT = 90
-"""A lease lasts for this part of the ping timeout. The rest allows for the time that the ping was on its way."""
+"""The duration of a lease, in percent of the ping timeout. The rest allows for the time that the ping was on
+its way.
+"""
 UNFIT_POLL_US = 1_000_000
+"""The interval at which an agent that is unfit to register checks again."""
 _MIN_PING_TIMEOUT_MS = 100
 """Lower limit on the ping timeout that a master may set."""
 
@@ -420,8 +427,9 @@ class Registration:
         self.lease = Lease(self._admitted_us, until_us, renewed_us=ctx.now_us)
 
     def check_ping_deadline(self, ctx: Context) -> None:
-        """Register again if the ping timer is overdue. An agent that has stood still reads old messages before its
-        timers fire, and the tasks that these ask for may have run elsewhere since."""
+        """Register again if the ping timer is overdue. An agent that has stalled reads old messages before its timers
+        fire, and the tasks that these ask for may have run elsewhere since.
+        """
         if ctx.now_us > self._ping_due_us:
             self.on_ping_timer(ctx)
 

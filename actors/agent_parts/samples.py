@@ -1,4 +1,4 @@
-"""Reads a gauge at a running task when the leader asks. Nothing is stored or repeated: the leader asks again."""
+"""Samples a metric of a running task when the leader asks. Nothing is stored or repeated: the leader asks again."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.gauges import gauge_error
 
 CPU_TIMER = "cpu-sample:"
-"""Timer prefix, followed by the container id."""
+"""Timer prefix, followed by the container id: the second measurement of a CPU sample."""
 
 
 class _CpuSample(msgspec.Struct, frozen=True):
@@ -33,7 +33,9 @@ class _CpuSample(msgspec.Struct, frozen=True):
 
 
 class Samples:
-    """HTTP and commands go to the port `checks`. The use of CPU is the difference of two measurements."""
+    """The agent's part that samples a running task's metric for the leader. HTTP and commands go to the port `checks`.
+    The use of CPU is the difference of two measurements.
+    """
 
     def __init__(self, sessions: ExecSessions, requests: ClientRequests, workload: Workload) -> None:
         self._sessions = sessions
@@ -66,7 +68,7 @@ class Samples:
         ctx.send(self._leader, request.answer(None, text))
 
     def _probe_request(self, request: SampleTask, run: TaskRun) -> StartCheck:
-        """Raises InvalidInput."""
+        """Return the request that samples the task through the port `checks`. Raises InvalidInput."""
         access = self._workload.access
         owner = self._workload.frameworks[run.framework_id].info.principal
         launch = replace(self._sessions.launch_of(run), principal=owner, team_name=access.team_in_role(owner, run.role))

@@ -1,4 +1,4 @@
-"""Tells a container its share of the host, and where it is: threads, GPUs and addresses. Pure."""
+"""The environment variables that describe a container's share of its host: threads, GPUs and addresses. Pure."""
 
 from __future__ import annotations
 

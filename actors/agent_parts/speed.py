@@ -19,15 +19,19 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.slowness import TimingWindow
 
 TIMER = "lateness"
+"""The timer whose lateness measures the wait for the processor."""
 SAMPLES = 3
+"""The number of recent timing samples that are kept."""
 SAMPLE_US = 4 * SECOND_US
 """The least time between two samples, however often the leader pings."""
 LOST_US = 60 * SECOND_US
-"""After this time a sample is begun anew, because a full mailbox may have dropped its message."""
+"""The time after which a sample is begun anew, because a full mailbox may have dropped its message."""
 
 
 class Speed:
-    """`syncs` and `lateness` have the recent samples. Both are empty while there is no reason to measure."""
+    """The agent's part that measures its disk's and its processor's latency. `syncs` and `lateness` have the recent
+    samples. Both are empty while there is no reason to measure.
+    """
 
     def __init__(
         self, registration: Registration, workload: Workload, files: FileSyncs, conditions: Conditions

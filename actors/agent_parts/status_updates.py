@@ -37,17 +37,23 @@ from mesos_actor.protocol.task_state import Notice, Reason, Source, TaskState
 from mesos_actor.protocol.validation.task_queue import indexes_error
 
 CHECKS = local("checks")
+"""The address of the port that runs tasks' checks."""
 UPDATES_TIMER = "updates"
+"""The timer that resends unacknowledged updates."""
 SAVE_TIMER = "acknowledgements"
+"""The timer that persists acknowledgements."""
 BATCH_TIMER = "update-batch"
+"""The timer that sends a batch of updates."""
 COMPLETION_TIMER = "completion:"
-"""Timer prefix, followed by the run id."""
+"""Timer prefix, followed by the run id: a task's time limit."""
 
 RESIZE_TIMER = "resize:"
 """Timer prefix, followed by the container id of an executor in which a task has ended."""
 
 SHRINK_AFTER_US = 1_000_000
-"""Delay before that container shrinks: many ending tasks cause one resize, and a replaced task causes none."""
+"""The delay before an executor's container shrinks after a task's end: many ending tasks cause one resize, and a
+replaced task causes none.
+"""
 
 SAVE_AFTER_US = 500_000
 """Maximum delay before the acknowledgement of a non-terminal update is persisted."""
@@ -65,6 +71,7 @@ _BATCHED = (TaskState.RUNNING, TaskState.FINISHED, TaskState.FAILED)
 _SUCCESS = (TaskState.FINISHED, arrays.SUCCESS)
 
 SIGKILL = 9
+"""The number of SIGKILL on Linux."""
 
 
 class StatusUpdates:
@@ -234,7 +241,9 @@ class StatusUpdates:
         return not is_endless and run.stream.launched_us <= lifetime.fresh_until_us
 
     def _add_to_batch(self, ctx: Context, stream: Stream, update: Update) -> None:
-        """An end is persisted now, together with its usage. RUNNING is persisted only with the end or the batch."""
+        """Add an update to the batch. An end is persisted now, together with its usage. RUNNING is persisted only with
+        the end or the batch.
+        """
         if stream.terminal:
             ctx.persist(stream.record_key, self.streams.save(stream))
         else:
@@ -257,7 +266,9 @@ class StatusUpdates:
 
     @timer(BATCH_TIMER)
     def on_batch_timer(self, ctx: Context, _rest: str = "") -> None:
-        """An instance that has just exited will have finished by the next batch, and so needs no RUNNING."""
+        """Send the batch of updates. An instance that has just exited will have finished by the next batch, and so
+        needs no RUNNING.
+        """
         exited = dict.fromkeys(run for run in self._started if run.handed_over_us > max(0, ctx.now_us - BATCH_US))
         self._started = {run: None for run in self._started if run not in exited}
         self.send_batch(ctx)
@@ -455,7 +466,9 @@ class StatusUpdates:
 
     @handles(AcknowledgeUpdate, sender=Sender.LEADER)
     def on_acknowledge(self, ctx: Context, _sender: Address, message: AcknowledgeUpdate) -> None:
-        """Ignored during registration, when the reported state must not change. The update is retried later."""
+        """Apply an acknowledgement. It is ignored during registration, when the reported state must not change; the
+        update is retried later.
+        """
         if self._registration.connected:
             self._acknowledge(ctx, message.framework_id, message.task_id, message.update_id)
 
@@ -546,7 +559,9 @@ class StatusUpdates:
 
 
 def _exceeded_grace_ms(run: TaskRun, outcome: TaskOutcome, now_us: int) -> int:
-    """Docker Engine reports a signal as an exit status, as a shell does."""
+    """Return the grace period that a killed task has exceeded, if any. Docker Engine reports a signal as an exit
+    status, as a shell does.
+    """
     grace_ms = run.task.kill_grace_ms
     if outcome.state is not TaskState.KILLED or run.stream.kill_grace_ms != grace_ms:
         return 0

@@ -37,7 +37,7 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Notice, Reason, TaskState
 
 DELAY_TIMER = "shutdown-delay:"
-"""Timer prefix, followed by the container id."""
+"""Timer prefix, followed by the container id: the end of a task's warning or shutdown delay."""
 WARNING_MS = 30_000
 """The most time from an eviction's warning to its stop signal, unless the operator has allowed more."""
 
@@ -105,7 +105,7 @@ def stop_cause(run: TaskRun, workload: Workload) -> str:
 
 
 class TaskKills:
-    """Starts the kills. `Tasks` and `Executors` report the ends that follow."""
+    """The agent's part that starts the kills of tasks. `Tasks` and `Executors` report the ends that follow."""
 
     def __init__(
         self,

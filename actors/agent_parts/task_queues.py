@@ -33,18 +33,19 @@ from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.protocol.validation.task_queue import DROP_REASON, QUEUE_TIMEOUT_US
 
 TIMER = "queue:"
-"""Timer prefix, followed by the queue's name."""
+"""Timer prefix, followed by the queue's name: the timeout of a task queue."""
 NOT_STARTED = "the task before it was not started"
 LAST_ENDS_US = 25_000
 """How long the first free slot of an array waits for the others, so that they are offered together."""
 
 Launcher = Callable[[Context, RunTasks, ContainerId], None]
-"""Checks the request's only task, and launches it in this container."""
+"""A function that checks a request's only task, and launches it in the given container."""
 
 
 class Queue(msgspec.Struct, eq=False):
-    """The tasks of `request` that wait for the end of one of the tasks `running`. Only an array has several of
-    those."""
+    """A queue of tasks on an agent: those of `request` that wait for the end of one of the tasks `running`. Only an
+    array has several running tasks.
+    """
 
     name: str
     request: RunTasks
@@ -82,7 +83,9 @@ class Queue(msgspec.Struct, eq=False):
 
 
 class TaskQueues:
-    """The queues of this agent. Each lasts at most QUEUE_TIMEOUT_US."""
+    """The agent's part that holds queued tasks, and starts each when the task before it has finished. Each queue lasts
+    at most QUEUE_TIMEOUT_US.
+    """
 
     def __init__(
         self, registration: Registration, reports: StatusUpdates, workload: Workload, conditions: Conditions
@@ -157,7 +160,9 @@ class TaskQueues:
         self._syncing[exited] = queue.name
 
     def _end_after_handover(self, ctx: Context, ended: TaskRun) -> None:
-        """A failed sync or a kill still ends the queue."""
+        """Handle the end of a task whose successor has already started. A failed sync or a kill still ends
+        the queue.
+        """
         queue = self._named.get(self._syncing.pop(ended))
         if queue is not None and ended.stream.state is TaskState.FINISHED and ended.kill_grace_ms is None:
             return
@@ -190,7 +195,7 @@ class TaskQueues:
         self._reports.send_batch(ctx)
 
     def _start_first(self, ctx: Context, queue: Queue, launch: Launcher) -> bool:
-        """Returns False, and deletes the task's record, if the agent refuses it."""
+        """Start the queue's first task. Returns False, and deletes the task's record, if the agent refuses it."""
         framework_id = queue.request.framework_id
         task_id = next(iter(queue.tasks))
         waiting = self._pop_task(queue, task_id)
@@ -277,7 +282,7 @@ class TaskQueues:
         self._reports.drop(ctx, key, DROP_REASON, f"The queued task was not started, because {why}; launch it again")
 
     def _remove(self, ctx: Context, queue: Queue) -> Iterable[TaskId]:
-        """Returns the tasks that still waited."""
+        """Remove a queue, and return the tasks that still waited."""
         del self._named[queue.name]
         for task_id in queue.running:
             del self.behind[queue.request.framework_id, task_id]

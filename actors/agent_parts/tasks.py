@@ -74,10 +74,13 @@ REFUSALS = {
     Reason.AGENT_STALE_TERM: "The request is of an older leader's term",
     Reason.AGENT_DISCONNECTED: "The agent has left this master and registers anew",
 }
+"""The default text for each reason for which an agent rejects a launch."""
 
 
 SIGTERM = 15
+"""The number of SIGTERM on Linux."""
 TERMINATED_TIMER = "terminated:"
+"""Timer prefix, followed by the container id: the delayed report of a task that SIGTERM has ended."""
 TERMINATED_US = 1_000_000
 """How long an ephemeral agent waits for its own SIGTERM before it takes a task's for a failure."""
 
@@ -86,7 +89,7 @@ MAX_TASK_BYTES = 512 << 20
 
 
 class Tasks:
-    """The tasks of this agent."""
+    """The agent's part that accepts and launches tasks, and handles their starts and exits."""
 
     def __init__(
         self,
@@ -504,7 +507,7 @@ class Tasks:
     # -- the end ----------------------------------------------------------------------------------------------------
 
     def on_launch_failed(self, ctx: Context, message: ContainerFailed) -> None:
-        """The command never ran."""
+        """Handle a task whose command never ran."""
         entry = self._workload.containers.get(message.container_id)
         if entry is None:
             ctx.send(CONTAINERIZER, ForgetContainer(message.container_id))

@@ -40,30 +40,32 @@ from mesos_actor.protocol.messages.values import Status, TaskReport
 from mesos_actor.protocol.task_state import TERMINAL, TRANSITIONS, TaskState
 
 WINDOW = 16
-"""Updates of one stream that may be in flight; more wait for an acknowledgement."""
+"""The sliding window: the most updates of one stream that may be in flight. More wait for an acknowledgement."""
 
 MAX_PENDING = 32
 """Limit on pending updates per stream. Beyond it an executor's update is not acknowledged, so the executor retries. A
 terminal update is always accepted."""
 
 MAX_PENDING_BYTES = 8 << 20
-"""The same for their data. All pending updates are in one record, which has a limit on its size."""
+"""Limit on the data of one stream's pending updates. All pending updates are in one record, which has a limit on its
+size.
+"""
 
 MAX_TOTAL_BYTES = 256 << 20
-"""The same for the data, text and labels of all streams' pending updates; also a terminal one then has to wait."""
+"""Limit on the data, text and labels of all streams' pending updates. Beyond it, even a terminal update has to wait."""
 MAX_RECEIVED = 64
-"""Executor update ids remembered per stream; covers at least the pending updates."""
+"""The most ids of an executor's updates that a stream remembers; this covers at least the pending updates."""
 
 LABEL_BYTES = 150
 """About the memory of a label without its characters."""
 BULKY_BYTES = 4 << 10
-"""An executor's update with more data and text is removed from the disk after the end of its task."""
+"""The size of data and text above which an executor's update is removed from the disk after the end of its task."""
 
 TaskKey = tuple[FrameworkId, TaskId]
 
 
 class UpdateVerdict(enum.Enum):
-    """What to do with an update that an executor sends."""
+    """The agent's possible decisions about a status update that an executor sends."""
 
     NEW = "new"
     DUPLICATE = "duplicate"
@@ -107,7 +109,7 @@ class Stream(msgspec.Struct, eq=False):
     is_idle: bool = False
     was_warned: bool = False
     clock_origin_us: int = 0
-    """As in StreamRecord."""
+    """The `WallClock.origin_us` to which the stream's times refer, as in StreamRecord."""
 
     def __post_init__(self) -> None:
         self.key = (self.framework_id, self.task_id)
@@ -136,7 +138,7 @@ class Stream(msgspec.Struct, eq=False):
 
 
 class UpdateStreams:
-    """All streams of one agent. Methods return what to send; the caller persists first, then sends."""
+    """All status update streams of one agent. Methods return what to send; the caller persists first, then sends."""
 
     def __init__(self, retry_us: int, retry_max_us: int) -> None:
         self._retry_us = retry_us

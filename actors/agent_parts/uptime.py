@@ -1,4 +1,5 @@
-"""What the agent learns by writing down that it is alive: its disk hangs, its host crashes often, or was off for long.
+"""An agent's periodic liveness record, which shows that its disk hangs, or that its host crashes often or was off for
+long.
 
 A message leaves only when the records before it are on disk. So a message to itself tells the agent how long its
 records wait. Pings are answered without that wait, and carry the condition to the leader.
@@ -23,16 +24,23 @@ from mesos_actor.protocol.messages.health import CRASHES, DISK_HANGS, DISK_SLOW_
 from mesos_actor.protocol.senders import Sender
 
 REST_TIMER = "rest"
+"""The timer that ends a host's rest: its pause after repeated crashes."""
 BUSY_MARK_US = 60 * SECOND_US
-"""How often a host with tasks writes. Tasks that wait for the disk cause no records, so nothing else shows that."""
+"""How often an agent with tasks writes its liveness record. Tasks that wait for the disk cause no records, so nothing
+else shows a hang.
+"""
 IDLE_MARK_US = 3_600 * SECOND_US
+"""How often an agent without tasks writes its liveness record."""
 DAY_US = 86_400 * SECOND_US
+"""Microseconds in a day."""
 MAX_HANGS = 100
-"""So many of the disk's past hangs are remembered."""
+"""The most past hangs of the disk that are remembered."""
 
 
 class Uptime:
-    """The conditions `disk-hangs` and `crashes`, and the pause in collecting sandboxes after a long absence."""
+    """The agent's part that reports a hanging disk and repeated crashes (the conditions `disk-hangs` and `crashes`),
+    and pauses the collection of sandboxes after a long absence.
+    """
 
     def __init__(
         self, settings: AgentSettings, registration: Registration, workload: Workload, conditions: Conditions

@@ -67,8 +67,9 @@ from mesos_actor.protocol.resources.ranges import Ranges, canonical, subtract
 from mesos_actor.protocol.validation.limits import Total
 
 CHUNK_TASKS = 100
+"""The most ended tasks in one message to the leader."""
 CHUNK_BYTES = 256 * 1024
-"""Limits on one message, in tasks and in bytes. The byte limit may be exceeded by one task."""
+"""Limit on the size of one message of ended tasks. One task may exceed it."""
 
 
 def acknowledged_streams(records: Mapping[str, Record]) -> dict[str, StreamRecord]:
@@ -82,9 +83,10 @@ def acknowledged_streams(records: Mapping[str, Record]) -> dict[str, StreamRecor
 
 
 class EndedTasks:
-    """At most `limit` tasks, each with the holder of its record. The oldest are evicted in batches of a tenth of the
-    limit: deleting one per ended task would make up a quarter of the agent's writes. The top-level role
-    with most tasks loses them."""
+    """The ended tasks that an agent remembers: at most `limit`, each with the holder of its record. The oldest are
+    evicted in batches of a tenth of the limit: deleting one per ended task would make up a quarter of the agent's
+    writes. The top-level role with most tasks loses them.
+    """
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
@@ -96,7 +98,7 @@ class EndedTasks:
         return len(self._tasks)
 
     def __iter__(self) -> Iterator[TaskReport]:
-        """Oldest first."""
+        """Iterate over the ended tasks, oldest first."""
         return (task for _, task in self._tasks.values())
 
     def __reversed__(self) -> Iterator[TaskReport]:
@@ -143,12 +145,16 @@ class EndedTasks:
 
 
 OWNER_PREFIX = "owner/"
+"""The prefix of the keys of the records that name sandboxes' owners."""
 UNKNOWN = FrameworkInfo("", principal=LOCAL)
+"""The stand-in for the owner of a sandbox whose framework is not known."""
 
 
 class SandboxOwners:
-    """Framework -> its principal and roles, with one write per framework. An operator's framework needs no entry,
-    unless it has a team's role. An entry lives as long as the framework's sandboxes, so the disk bounds them."""
+    """The owners of an agent's sandboxes: each framework's principal and roles, persisted with one write per framework.
+    An operator's framework needs no entry, unless it has a team's role. An entry lives as long as the framework's
+    sandboxes, so the disk bounds them.
+    """
 
     def __init__(self) -> None:
         self._owners: dict[FrameworkId, FrameworkInfo] = {}
@@ -191,7 +197,7 @@ class SandboxOwners:
 
 
 class Counters(msgspec.Struct):
-    """Each field has the name of Mesos' metric, without its prefix."""
+    """An agent's counters for metrics. Each field has the name of Mesos' metric, without its prefix."""
 
     container_launch_errors: int = 0
     executors_terminated: int = 0
@@ -220,14 +226,14 @@ MAX_REPORTED_FRAMEWORKS = 1_000
 """Limit on frameworks reported to the master at each ping."""
 
 MAX_FORMER_FRAMEWORKS = 50
-"""Descriptions of frameworks that are kept after their last task (Mesos: MAX_COMPLETED_FRAMEWORKS)."""
+"""The most frameworks whose descriptions are kept after their last task (Mesos: MAX_COMPLETED_FRAMEWORKS)."""
 
 MAX_LISTED_CONTAINERS = 10
 """Limit on containers listed in the agent's exit message."""
 
 
 class PoolLifetime(NamedTuple):
-    """The life of a host whose pool has a `lifetime`."""
+    """The times that follow, for one host, from its pool's `lifetime`."""
 
     pool: str
     fresh_until_us: int
@@ -245,7 +251,7 @@ class TaskRun(msgspec.Struct, eq=False):
     container_id: ContainerId
     stream: Stream
     group_container: ContainerId = ContainerId("")
-    """As in LaunchContainer."""
+    """The container of the first task of its group, as in LaunchContainer."""
     origin: LaunchOrigin | None = None
     pid: int = 0
     """The main process of a command task; 0 until it has started."""
@@ -257,7 +263,7 @@ class TaskRun(msgspec.Struct, eq=False):
     awaits_sync: bool = False
     """Its executor has reported its success, which waits until the executor's files are on disk."""
     is_duplicate: bool = False
-    """As in KillTask."""
+    """Whether the task's id is in use elsewhere, as in KillTask."""
     has_duplicate_deadline: bool = False
     """Its executor's time to end this duplicate has begun."""
     has_queue: bool = False
@@ -367,7 +373,7 @@ class Executor(msgspec.Struct, eq=False):
     ending: TaskOutcome | None = None
     """The outcome for its tasks when the container exits, if there is a more specific one than the exit."""
     has_published_ports: bool = False
-    """As in ExecutorRecord."""
+    """Whether its ports are published on the host, as in ExecutorRecord."""
     requested_size: UpdateContainer | None = None
     """The size last requested for its container; None if unknown since the agent started."""
     runs: dict[TaskId, TaskRun] = {}

@@ -1,5 +1,6 @@
-"""What an attended framework does while no master answers. Such a framework runs in a user's program, perhaps on a
-laptop: it is patient for its failover timeout, then starts over, and leaves at once if the user interrupts it."""
+"""The handling of a master outage by an attended framework, which runs in a user's program, perhaps on a laptop. It
+waits for its failover timeout, then starts over, and leaves at once if the user interrupts it.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +17,15 @@ from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
 REPORT_US = 15 * SECOND_US
-"""An absence of this length is no election, and is logged."""
+"""The time without a leader after which a framework logs the outage. An election is shorter."""
 MARGIN_US = 30 * SECOND_US
 """How long after its failover timeout a framework gives up by itself. A new leader starts that timeout again."""
 LEAVE_US = 2 * SECOND_US
-"""A hurried framework leaves if the masters are silent for this long."""
+"""How long the masters may be silent before a hurried (interrupted) framework leaves."""
 
 
 def expiry_text(timeout_s: float, option: str = "failover_timeout_s") -> str:
-    """Tell a user that the failover timeout is over."""
+    """Return the message that the failover timeout is over."""
     return (
         f"this program had no contact with the cluster for more than {rounded_up(timeout_s)}, which ends its work "
         f"there; allow more time with {option}"
@@ -32,12 +33,12 @@ def expiry_text(timeout_s: float, option: str = "failover_timeout_s") -> str:
 
 
 def leaving_text(left_s: float) -> str:
-    """Tell a user when the work of an interrupted program ends."""
+    """Return the message that says when the work of an interrupted program ends."""
     return f"the cluster ends it within {rounded_up(left_s)}, or later if no master runs"
 
 
 class Absence:
-    """Times the absence of the leader. `end` ends the run, with a reason."""
+    """The framework driver's part that times how long no leader has answered. `end` ends the run, with a reason."""
 
     def __init__(
         self, link: LeaderLink, subscription: Subscription, known: TrackedTasks, end: Callable[[Context, str], None]
@@ -49,14 +50,14 @@ class Absence:
         self._since_us = self._probed_us = 0
 
     def begin(self, ctx: Context) -> None:
-        """The leader is lost."""
+        """Start timing the absence, because the leader is lost."""
         if self._link.is_attended:
             self._since_us = ctx.now_us
             ctx.set_timer("absence-report", REPORT_US)
             ctx.set_timer("absence", self._subscription.info.failover_timeout_ms * 1_000 + MARGIN_US)
 
     def finish(self, ctx: Context) -> None:
-        """A leader is found, or there is nothing to lose any more."""
+        """Stop timing the absence, because a leader is found or there is nothing to lose any more."""
         if self._since_us:
             self._since_us = 0
             ctx.cancel_timer("absence-report")

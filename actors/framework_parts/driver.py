@@ -53,9 +53,13 @@ from mesos_actor.protocol.senders import Sender
 MAX_KEPT = 1_001_000
 """Limit on the records that an author may persist: one per instance of the largest batch at worst, plus a margin."""
 MAX_KEY_LENGTH = 255
+"""The longest key that `persist` accepts."""
 MAX_OUTCOME_LENGTH = 1_000
+"""The most characters of a framework's outcome that are kept."""
 TEARDOWN_RETRY_US = SECOND_US
+"""The first retry interval of a teardown."""
 MAX_TEARDOWN_RETRY_US = 16 * SECOND_US
+"""The longest retry interval of a hosted scheduler's teardown."""
 TEARDOWN_LIMIT_US = 10 * SECOND_US
 """How long `stop` waits for the master to confirm; then the run ends and the failover timeout applies. A hosted
 scheduler waits on, with growing pauses, since it would only be started again."""
@@ -64,7 +68,8 @@ LOOK_EVERY_US = 2 * SECOND_US
 
 
 class FrameworkActor(CallbackActor):
-    """Runs `framework` against the leading one of `masters` (mailboxes `tcp://host:port/master`).
+    """The framework driver: an actor that runs `framework` against the leading one of `masters` (mailboxes
+    `tcp://host:port/master`).
 
     Args:
         framework: The instance whose callbacks it calls.
@@ -245,7 +250,7 @@ class FrameworkActor(CallbackActor):
         self.known.reconcile_all(ctx)
 
     def _resend_kill(self, ctx: Context, task_id: TaskId) -> None:
-        """A kill from `on_start` may be older than the framework's id."""
+        """Send a kill again. A kill from `on_start` may be older than the framework's id."""
         kill = replace(self.known.kills[task_id], framework_id=self.link.framework_id)
         ctx.send(self.link.leader, kill)
 

@@ -16,7 +16,9 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 
 
 class LeaderLink:
-    """Connects the author's framework to the leading master."""
+    """The state that a framework driver's parts share: the author's framework and its connection to the
+    leading master.
+    """
 
     def __init__(self, actor: CallbackActor, author: Framework) -> None:
         self._actor = actor
@@ -44,7 +46,7 @@ class LeaderLink:
 
     @property
     def is_attended(self) -> bool:
-        """See `BuiltInFramework.is_attended`."""
+        """Whether the framework runs in a person's program; see `BuiltInFramework.is_attended`."""
         return self.built_in is not None and self.built_in.is_attended
 
     def info(self) -> FrameworkInfo:

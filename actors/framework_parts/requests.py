@@ -32,8 +32,9 @@ from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.senders import Sender
 
 MAX_INSTRUCTIONS = 1_000
+"""The most operator's instructions that are remembered. The oldest are forgotten first."""
 MAX_ANSWERS_BYTES = 16 << 20
-"""Limits on the remembered instructions, and on the data of their answers. The oldest are forgotten first."""
+"""Limit on the data of the remembered answers to instructions. The oldest are forgotten first."""
 MAX_OPERATIONS = 10_000
 """Limit on pending operations, and separately on pending file reads."""
 MAX_AGENTS = 100_000
@@ -41,9 +42,12 @@ MAX_AGENTS = 100_000
 ANSWER_LIMIT_US = 60 * SECOND_US
 """Timeout of an operation or a file read."""
 FIRST_QUERY_REPEAT_US = SECOND_US
+"""The first pause before an unanswered query is passed on again."""
 MAX_QUERY_REPEAT_US = 16 * SECOND_US
-"""Schedulers poll by timers. While a query is unanswered, the same query is passed on ever more rarely. Otherwise
-thousands of waiting jobs would fill the queue of a slow leader faster than the leader empties it."""
+"""The longest pause before an unanswered query is passed on again. Schedulers poll by timers. While a query is
+unanswered, the same query is passed on ever more rarely. Otherwise thousands of waiting jobs would fill the queue of a
+slow leader faster than the leader empties it.
+"""
 
 
 # Deduplicates operators' instructions, which are retried until they are answered. Pure.
@@ -52,7 +56,7 @@ thousands of waiting jobs would fill the queue of a slow leader faster than the 
 
 
 class RecentInstructions:
-    """The latest instructions of this run, each with its answer once there is one."""
+    """The latest instructions that operators have sent to a framework, each with its answer once there is one."""
 
     def __init__(self) -> None:
         self.answers: dict[OperationId, InstructionDone | None] = {}
@@ -74,7 +78,7 @@ class RecentInstructions:
 
 
 class Requests:
-    """The pending operations and file reads."""
+    """A framework driver's pending operations and file reads."""
 
     def __init__(self, link: LeaderLink) -> None:
         self.link = link
@@ -217,7 +221,7 @@ class Requests:
         self._query_repeats.settle(operation_id)
 
     def forget_queries(self) -> None:
-        """The connection has ended, so no query will be answered."""
+        """Forget all queries: the connection has ended, so none will be answered."""
         self._queries.clear()
         self._query_repeats.clear()
 

@@ -29,9 +29,11 @@ from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, KeptRoom
 from mesos_actor.protocol.senders import Sender
 
 CHANGE_REPEAT_US = 2 * SECOND_US
+"""The first retry interval of revive, suppress and demand requests."""
 CHANGE_REPEAT_MAX_US = 60 * SECOND_US
-"""The first and the longest retry interval of revive, suppress and demand requests."""
+"""The longest retry interval of revive, suppress and demand requests."""
 MAX_PROBE_PAUSE_US = 120 * SECOND_US
+"""The longest pause between two probes of a silent leader."""
 DEMAND = Role("")
 """A pseudo-role that represents the demands among the unconfirmed roles."""
 SUBSCRIPTION = "subscription"
@@ -44,7 +46,9 @@ def new_operation_id(ctx: Context) -> OperationId:
 
 
 class RoleRequests:
-    """The role states and demands that the author requested, and which of them are unconfirmed."""
+    """A framework's revive, suppress and demand requests for each role, and which of them the master has not
+    confirmed.
+    """
 
     def __init__(self, link: LeaderLink) -> None:
         self.link = link

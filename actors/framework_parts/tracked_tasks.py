@@ -37,24 +37,31 @@ _BREAKING = (TERMINAL - {TaskState.FINISHED}) | {TaskState.UNKNOWN}
 _ANSWERS_AFTER_END = TERMINAL | {TaskState.UNKNOWN, TaskState.UNREACHABLE}
 """What a leader may answer about a task that has ended. Once it has forgotten the task, it goes by the host's state."""
 FIRST_PAUSE_US = 2_000_000
+"""The first pause of the exponential back-off between reconciliations."""
 MAX_PAUSE_US = 60_000_000
+"""The longest pause between reconciliations."""
 MAX_TASKS_A_MESSAGE = 1_000
-"""A larger request is split into several messages."""
+"""The most tasks in one message; a larger request is split."""
 MAX_TASKS = 1_000_000
-"""Tasks of one framework that have not ended (the master's own default limit)."""
+"""The most tasks of one framework that have not ended (the master's own default limit)."""
 MAX_OVER = 10_000
 """Limit on remembered tasks whose end is known only from reconciliation; the oldest is evicted."""
 KILL_REPEAT_US = 10 * SECOND_US
+"""The first retry interval of a kill, which is retried until its task has ended."""
 KILL_REPEAT_MAX_US = 300 * SECOND_US
-"""The first and the longest retry interval of a kill, which is retried until its task has ended."""
+"""The longest retry interval of a kill."""
 SILENCE_US = 15 * SECOND_US
-"""A task that has had no update this long after its launch is reconciled."""
+"""The time after its launch at which a task without an update is reconciled."""
 LATE_US = 5 * SECOND_US
+"""The delay of a task's first update that shows a backlog, in which the updates of other tasks may wait too."""
 MAX_SILENCE_US = 120 * SECOND_US
-"""A first update that takes LATE_US shows a backlog, in which those of other tasks may wait too. Their silence then
-counts from that update, up to MAX_SILENCE_US in all. (RFC 6298, 5.3: new acknowledgements restart the timer)"""
+"""The longest that a launched task without an update waits for its reconciliation. During a backlog, its silence counts
+from the latest late update. (RFC 6298, 5.3: new acknowledgements restart the timer)
+"""
 HEARTBEATS_PER_RECONCILIATION = 60
-"""(Mesos docs/reconciliation.md: about every 15 minutes.)"""
+"""The heartbeat intervals between two reconciliations of all tasks (Mesos docs/reconciliation.md: about every 15
+minutes).
+"""
 
 
 class _Gang(msgspec.Struct, eq=False):
@@ -65,8 +72,9 @@ class _Gang(msgspec.Struct, eq=False):
 
 
 class Gangs:
-    """The gangs that have a task which has not ended. `kill` kills one task, and `is_asked_about` tells whether the
-    leader still owes the answer to a task's reconciliation."""
+    """A framework's gangs (tasks that start and fail together) that have a task which has not ended. `kill` kills one
+    task, and `is_asked_about` tells whether the leader still owes the answer to a task's reconciliation.
+    """
 
     def __init__(
         self, link: LeaderLink, kill: Callable[[TaskId], None], is_asked_about: Callable[[TaskId], bool]
@@ -141,7 +149,7 @@ class Gangs:
 
 
 class TrackedTasks:
-    """The driver's view of the tasks.
+    """A framework driver's table of its tasks that have not ended.
 
     Reconciliation follows Mesos docs/reconciliation.md: ask about all non-terminal tasks, remove those that get an
     update, and retry with back-off until none remain. A master does not reply while it waits for an agent to return.

@@ -13,10 +13,13 @@ MAX_REMEMBERED = 100_000
 """Limit on remembered runs; the oldest is evicted."""
 
 NONE = -1
+"""The update number that stands for "none acknowledged yet"."""
 
 
 class Deliveries:
-    """For each run, the newest update seen and the newest acknowledged."""
+    """A duplicate filter for status updates: for each run of a task, the newest update seen and the newest
+    acknowledged.
+    """
 
     def __init__(self, limit: int = MAX_REMEMBERED) -> None:
         self._limit = limit

@@ -12,10 +12,13 @@ from typing import Literal, NamedTuple
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
 
 PREFIX = "mesos_actor_"
+"""The prefix of the names of all our Prometheus metrics."""
 Metrics = dict[str, float]
 """Values by name. A name is one of Apache Mesos, or a result of `series`."""
 BUCKETS_S = (0.0001, 0.00025, 0.001, 0.0025, 0.01, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0)
+"""The upper bounds of the histograms' buckets."""
 SUFFIXES = {"gauge": ("",), "counter": ("_total",), "histogram": ("_bucket", "_count", "_sum")}
+"""For each kind of metric, the suffixes of its series' names."""
 UNITS = {"mem": 1 << 20, "disk": 1 << 20}
 """Bytes in one unit of these resources."""
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
@@ -43,10 +46,12 @@ OF_PROCESSES = {
     "slow_handlers": Family("counter", ("process",), "Handlers that blocked the process for more than 0.1 s."),
     "log_events": Family("counter", ("process", "level", "event"), "Warnings and errors, also those not printed."),
 }
+"""The metric families that describe a process."""
 OF_MASTERS = {
     "master_is_leader": Family("gauge", (), "1 if this master leads."),
     "master_has_leader": Family("gauge", (), "1 if this master's gateway is connected to a leader."),
 }
+"""The metric families that every master reports."""
 OF_LEADER = {
     "problems": Family("gauge", ("severity",), "Problems that need a person."),
     "problem_info": Family(
@@ -93,6 +98,7 @@ OF_LEADER = {
     "history_size_bytes": Family("gauge", (), "Size of the leader's history."),
     "history_unreplicated_writes": Family("gauge", (), "Reports of agents that a majority has not stored yet."),
 }
+"""The metric families that only the leader reports."""
 OF_AGENTS = {
     "agent_registered": Family("gauge", (), "1 if the agent is registered with a leader."),
     "agent_condition": Family("gauge", ("kind",), "1 for each condition of the agent."),
@@ -106,7 +112,9 @@ OF_AGENTS = {
     "launcher_containers": Family("gauge", ("state",), "Containers that are starting or running."),
     "launcher_launch_errors": Family("counter", (), "Containers that could not be started."),
 }
+"""The metric families that every agent reports."""
 FAMILIES = OF_PROCESSES | OF_MASTERS | OF_LEADER | OF_AGENTS
+"""All metric families, by name."""
 
 
 _FAMILY_OF = {PREFIX + name + suffix: name for name, family in FAMILIES.items() for suffix in SUFFIXES[family.kind]}
@@ -144,7 +152,7 @@ def amount_series(family: str, milli: dict[tuple[str, ...], int]) -> Metrics:
 
 
 class Histogram:
-    """Counts durations in the buckets BUCKETS_S."""
+    """A Prometheus histogram of durations, with the buckets BUCKETS_S."""
 
     def __init__(self) -> None:
         self._counts = [0] * (len(BUCKETS_S) + 1)
@@ -170,7 +178,7 @@ def mesos_named(metrics: Mapping[str, float]) -> Metrics:
 
 
 class Series(NamedTuple):
-    """The parts of a key that `series` or `Histogram.series` has made."""
+    """The parsed key of a Prometheus series, as `series` or `Histogram.series` has made it."""
 
     family: str
     name: str

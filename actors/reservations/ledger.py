@@ -10,7 +10,9 @@ from mesos_actor.protocol.resources.bundle import Resource, Resources
 
 
 class Pending(msgspec.Struct):
-    """An operation that the agent has not confirmed. `asker` is the operator who waits for it, if any."""
+    """A reservation or volume operation that the agent has not confirmed. `asker` is the operator who waits for it, if
+    any.
+    """
 
     status: OperationStatus
     since_us: int
@@ -18,8 +20,9 @@ class Pending(msgspec.Struct):
 
 
 class Ledger:
-    """`total`, `moves` and `version` already include the `pending` operations. An agent without operations has no
-    ledger."""
+    """The master's record of one agent's reservations and volumes. `total`, `moves` and `version` already include the
+    `pending` operations. An agent without operations has no ledger.
+    """
 
     __slots__ = (
         "count",
@@ -75,13 +78,17 @@ class Ledger:
 
 
 MAX_MOVES = 16
-"""The moves in which one agent takes part at a time."""
+"""The most volume moves in which one agent takes part at a time."""
 MAX_RECORDED_VOLUMES = 100
-"""Volumes that the registry lists for an unreachable agent. One with more counts as having any volume."""
+"""The most volumes that the registry lists for an unreachable agent. One with more counts as having any volume."""
 MAX_OPERATOR_STATUSES = 100
-"""Operators' operations that an agent remembers, so that a retry is not applied twice; the oldest is forgotten."""
+"""The most operations of operators that an agent remembers, so that a retry is not applied twice. The oldest is
+forgotten.
+"""
 MAX_STATUSES = 2_000
-"""All operations that an agent remembers. The oldest is forgotten, as if its framework had acknowledged it."""
+"""The most resource operations that an agent remembers in all. The oldest is forgotten, as if its framework had
+acknowledged it.
+"""
 
 
 def remembered(statuses: list[OperationStatus]) -> list[OperationStatus]:

@@ -22,6 +22,7 @@ from mesos_actor.protocol.resources.operations import (
 from mesos_actor.protocol.resources.text import scalar_text
 
 LABEL = "volume"
+"""The label of a disk reservation that names the volume for which it was made."""
 Plan = list[ResourceOperation]
 
 

@@ -21,7 +21,9 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.registry_client import read_registry
 
 TIMEOUT_S = 60.0
+"""The timeout of the backup's requests to the master."""
 PARTIAL_SUFFIX = "-no-history.json"
+"""The end of the name of a backup that lacks the history."""
 
 
 async def back_up(client: Client, plan: BackupPlan) -> Path:

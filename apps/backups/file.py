@@ -38,7 +38,9 @@ class _HistoryMark(msgspec.Struct):
 
 
 class BackupWriter:
-    """Writes the text of a registry, and then pages of the history. All methods raise OSError."""
+    """The writer of a backup file: first the registry's text, and then pages of the history. All methods
+    raise OSError.
+    """
 
     def __init__(self, file: BinaryIO, registry: bytes) -> None:
         self._file = file

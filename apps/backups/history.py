@@ -19,6 +19,7 @@ from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.runtime.client import ASK_AGAIN_S, Client, new_id
 
 CATCH_UP_PAUSE_S = 0.1
+"""The pause before a master whose history lags is asked again."""
 _WITHOUT = "`mesos-actor registry export --no-history` saves the rest"
 
 

@@ -20,14 +20,19 @@ from mesos_actor.protocol.messages.history import DAY_US
 from mesos_actor.protocol.ports import Outlet
 
 TICK_US = 2 * SECOND_US
+"""The interval at which the port checks its child process, and whether a backup is due."""
 RETRY_US = 300 * SECOND_US
+"""The least time between the starts of a failed backup and its retry."""
 TIME_LIMIT_US = 3_600 * SECOND_US
+"""The longest that a backup may take."""
 MAX_PROBLEM_CHARS = 400
+"""The most characters in the report of a failed backup."""
 PROGRAM = (sys.executable, "-P", "-m", f"{__package__}.daily")
+"""The command line of the child process that writes a backup."""
 
 
 class BackupPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """What the child process is told."""
+    """The settings that are passed to the child process that writes the daily backup."""
 
     master: str
     """`host:port` of this master."""
@@ -41,7 +46,9 @@ class BackupPlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupPort:
-    """Has at most one child process. `wall_us` reads the clock by which that process names its file."""
+    """A master's port that runs the daily backup, in at most one child process. `wall_us` reads the clock by which that
+    process names its file.
+    """
 
     def __init__(self, plan: Callable[[], BackupPlan], leads: Callable[[], bool], wall_us: Callable[[], int]) -> None:
         self._plan = plan

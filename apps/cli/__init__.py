@@ -6,7 +6,9 @@ import sys
 from mesos_actor.apps.resident.front import SERVED, hand_over
 
 GC_AFTER = 100_000
-"""New objects between two garbage collections. A start makes fewer, and nearly all of them stay in use."""
+"""The number of new objects between two garbage collections. A start makes fewer, and nearly all of them stay
+in use.
+"""
 
 
 def main() -> None:

@@ -29,6 +29,7 @@ ACTORS = (
     Column("TASK", "task_id", optional=1),
     Column("REASON", lambda row: row["reason"].rpartition("\n")[2], prose=True),
 )
+"""The columns of `actors list`."""
 
 
 @listing

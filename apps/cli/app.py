@@ -78,7 +78,7 @@ class _Program(_PlainHelp, TyperGroup):
 
 
 class _Subcommands(_PlainHelp, TyperGroup):
-    """A `Subcommands`, such as `service`."""
+    """A group of commands, such as `service`, built from a `Subcommands`."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         # Typer reports a missing subcommand as an error whose text is the help, and errors are printed on one line.

@@ -123,6 +123,7 @@ SECTIONS = {
 }
 """Every command, under its heading in `--help`. A command cannot exist without being listed there."""
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
+"""Every command's entry, by name."""
 DAILY = (
     *("run", "submit", "apply", "jobs", "show", "logs", "why", "wait", "files", "exec", "cancel"),
     *("status", "hosts", "start"),

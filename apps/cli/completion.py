@@ -33,14 +33,17 @@ if TYPE_CHECKING:
 
 
 TIMEOUT_S = 1.5
-"""A shell is blocked while it completes. After this time nothing is offered."""
+"""How long a completion waits for the master before it offers nothing. The shell is blocked meanwhile."""
 MAX_NAMES = 1_000
+"""The most names that one completion offers."""
 SAFE_NAME = re.compile(r"\w[\w.@+/-]*", re.ASCII)
-"""Other users choose names, and the shell puts them on the command line unquoted. So other names are not offered."""
+"""The pattern of the names that completion offers. Other users choose names, and the shell puts them on the command
+line unquoted.
+"""
 
 
 class CompletionSource(NamedTuple, Generic[RowT]):
-    """A query, and the names in one of its rows."""
+    """A source of names for shell completion: a query, and a function that returns the names in one of its rows."""
 
     query: str
     names: Callable[[RowT], Iterable[str]]
@@ -54,16 +57,23 @@ def _jobs(kind: str) -> CompletionSource:
 
 
 TASKS: CompletionSource[TaskRow] = CompletionSource("tasks", lambda row: [row["task_id"]])
+"""The source of tasks' ids."""
 HOSTS: CompletionSource[HostRow] = CompletionSource(
     "agents", lambda row: [row["hostname"]] if row["state"] != "gone" else []
 )
+"""The source of hosts' names."""
 FRAMEWORK_IDS: CompletionSource[JobRow] = CompletionSource("frameworks", lambda row: [row["framework_id"]])
+"""The source of frameworks' ids."""
 FRAMEWORK_NAMES: CompletionSource[JobRow] = CompletionSource(
     "frameworks", lambda row: [row["name"]] if row["state"] != "removed" else []
 )
+"""The source of the names of frameworks that have not ended."""
 ALL_NAMES: CompletionSource[JobRow] = CompletionSource("frameworks", lambda row: [row["name"]])
+"""The source of the names of all frameworks, including ended ones."""
 AGENT_IDS: CompletionSource[HostRow] = CompletionSource("agents", lambda row: [row["agent_id"]])
+"""The source of agents' ids."""
 ROLES: CompletionSource[RoleRow] = CompletionSource("roles", lambda row: [row["role"]])
+"""The source of roles' names."""
 SOURCES: dict[str, tuple[CompletionSource, ...]] = {
     "task": (TASKS,),
     "task_id": (TASKS,),

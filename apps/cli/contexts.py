@@ -20,6 +20,7 @@ CONTEXTS = (
     Column("CURRENT", lambda row: "yes" if row["current"] else ""),
     Column("MASTERS", "masters"),
 )
+"""The columns of `context list`."""
 
 
 def list_contexts(as_json: AsJson = False) -> None:

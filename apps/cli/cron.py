@@ -35,6 +35,7 @@ CRON_JOBS = (
         prose=True,
     ),
 )
+"""The columns of `cron list`."""
 RUNS = (
     Column("RUN", "run", right=True),
     Column("SCHEDULED", lambda row: row["scheduled"] + (" (manual)" if row["manual"] else "")),
@@ -42,6 +43,7 @@ RUNS = (
     Column("ENDED", "ended", optional=2),
     Column("OUTCOME", lambda row: row["outcome"] or "none yet", prose=True),
 )
+"""The columns of `cron history`."""
 
 
 def apply(

@@ -25,6 +25,7 @@ COLUMNS = (
     Column("HOST", "hostname"),
     Column("PORTS", lambda row: [f"{port['name']}:{port['number']}" for port in row["ports"]]),
 )
+"""The columns of `endpoints`."""
 
 
 def endpoints(

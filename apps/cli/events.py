@@ -32,8 +32,11 @@ if TYPE_CHECKING:
 
 
 POLL_S = 0.3
+"""The pause between two queries of `poll`."""
 MAX_IN_A_ROW = 5
+"""The most consecutive events of one kind and framework that a summary shows in full."""
 RENAMED_KINDS = {"job-subscribed": "job-accepted", "job-removed": "job-ended"}
+"""The kinds of events that are shown under another name."""
 Since = Annotated[str, Option(metavar="TIME", help="Only from this time on: 10m (ago), 03:05, or 2026-12-24T03:05.")]
 Until = Annotated[str, Option(metavar="TIME", help="Only up to this time.")]
 
@@ -125,7 +128,7 @@ def _moment(option: str, text: str, now: datetime, after: datetime | None = None
 
 
 def _shown_kind(kind: str) -> str:
-    """The journal and its JSON keep Mesos' words."""
+    """Return the name under which a kind of event is shown. The journal and its JSON keep Mesos' words."""
     kind = kind.replace("framework", "job")
     return printable(RENAMED_KINDS.get(kind, kind)) if kind else ""
 

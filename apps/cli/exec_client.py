@@ -1,4 +1,4 @@
-"""`mesos-actor exec`, `attach`, `forward`, `signal` and the two for ssh: commands that act in a running task."""
+"""The commands that act in a running task: `exec`, `attach`, `forward`, `signal`, `ssh-config` and `ssh-proxy`."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 LOOK_S = 2.0
-"""How often ssh asks about a job that waits."""
+"""The interval at which the ssh proxy checks whether a waiting job runs."""
 
 
 def exec_command(
@@ -196,7 +196,7 @@ async def _wait_for_task(client: Client, name: str) -> TaskRow:
 
 
 async def _waiting_reason(client: Client, target: JobTarget) -> str:
-    """Raises NotFound if the target is an instance that has ended or does not exist."""
+    """Return why the target waits. Raises NotFound if the target is an instance that has ended or does not exist."""
     from mesos_actor.apps.cli.views.why_view import waiting_reason
 
     job = await find_job(client, target.job["framework_id"])

@@ -12,7 +12,7 @@ from mesos_actor.protocol.errors import ConfigError, InvalidInput, MesosActorErr
 
 
 class Exit(enum.IntEnum):
-    """How a command ended."""
+    """The exit statuses of the commands."""
 
     DONE = 0
     FAILED = 1
@@ -49,8 +49,9 @@ MEANINGS = {
     Exit.INTERRUPTED: "interrupted by Ctrl-C",
     Exit.NO_CONNECTION: "ssh's own: it could not connect to the job, or has lost the connection",
 }
-"""69, 74 and 75 are `EX_UNAVAILABLE`, `EX_IOERR` and `EX_TEMPFAIL` of sysexits.h, 124 follows timeout(1), and 125 to
-127 follow docker run: a task's own status is seldom one of them."""
+"""The meaning of each exit status. 69, 74 and 75 are `EX_UNAVAILABLE`, `EX_IOERR` and `EX_TEMPFAIL` of sysexits.h, 124
+follows timeout(1), and 125 to 127 follow docker run: a task's own status is seldom one of them.
+"""
 
 
 def exit_of_error(error: MesosActorError) -> Exit:

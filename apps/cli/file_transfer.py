@@ -19,7 +19,7 @@ from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 
 Filter = Callable[[int, bytes], bytes]
-"""Returns the bytes to write to a descriptor for a piece of output."""
+"""A function that returns the bytes to write to a descriptor for a piece of output."""
 
 
 @contextlib.asynccontextmanager

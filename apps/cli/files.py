@@ -36,6 +36,7 @@ COLUMNS = (
     Column("AGE", lambda row: age(row["modified_s"] * 1_000_000), right=True),
     Column("NAME", "name"),
 )
+"""The columns of `files ls`."""
 
 
 def _checked(path: str) -> str:

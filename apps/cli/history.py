@@ -26,6 +26,7 @@ from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import activity
 
 TIMELINE_CELLS = 24
+"""The width of the timeline of `trace`, in characters."""
 HEADINGS = {
     "hostname": "HOST",
     "framework_name": "JOB NAME",
@@ -33,6 +34,7 @@ HEADINGS = {
     "principal": "OWNER",
     "task_id": "TASK",
 }
+"""The column headings that differ from their fields' names."""
 
 
 def precise(seconds: float | None) -> str:
@@ -83,7 +85,9 @@ def _hours(rank: int) -> tuple[Column, ...]:
 
 
 STATE = Column("STATE", lambda row: row["state"].lower())
+"""The column with a row's state."""
 COUNTS = (Column("TASKS", "tasks", right=True), Column("FAILED", "failed", right=True))
+"""The columns that count tasks."""
 LISTS = {
     "tasks": (
         Column("TASK", "task_id"),
@@ -120,6 +124,7 @@ LISTS = {
         Column("OUTCOME", lambda row: row["outcome"] or ("cancelled" if row["ended_us"] else "none yet"), prose=True),
     ),
 }
+"""The columns of each table of the history."""
 
 
 def sum_columns(table: str, groups: Sequence[str]) -> list[Column]:
@@ -148,7 +153,9 @@ def step_columns(rows: Sequence[Row]) -> list[Column]:
 
 
 SHOWN_ROWS = 50
+"""The most rows that `history` lists by default."""
 TABLES = {"tasks": "tasks", "jobs": "frameworks", "batches": "frameworks", "frameworks": "frameworks", "usage": "usage"}
+"""The history's table for each word that the user may give."""
 FIELDS = {
     "owner": "principal",
     "host": "hostname",
@@ -156,7 +163,7 @@ FIELDS = {
     "task": "task_id",
     "job": "framework_name",
 }
-"""The words of options that differ from their columns."""
+"""The history's field for each word in options that differs from the field's name."""
 STATES = (
     "STAGING",
     "STARTING",
@@ -170,6 +177,7 @@ STATES = (
     "GONE",
     "LOST",
 )
+"""The values that `--state` accepts."""
 
 
 def _filter(text: str) -> Any:

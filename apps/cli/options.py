@@ -20,10 +20,11 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.connection import Connection
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
-"""Set by the script that `mesos-actor completion` prints, when the shell requests completions."""
+"""The variable that the script of `mesos-actor completion` sets when the shell requests completions."""
 HAS_DASHES = "mesos-actor.has-dashes"
 """The key in Typer's `Context.meta` that is true if the line has `--`, which tells a program from a file's name."""
 MAX_NUMBER = 1_000_000_000
+"""The largest integer that an option accepts by default."""
 
 
 def seconds(least: float) -> Callable[[str], float]:
@@ -127,9 +128,11 @@ SecureConnection = Annotated[Connection, "without --insecure"]
 """The parameter `cluster` of a command that makes no sense without keys."""
 
 CLUSTER = Connection()
+"""The default of a command's parameter `cluster`."""
 SLOW_CLUSTER = Connection(timeout_s=10.0)
+"""The default of the parameter `cluster` for a command that needs a longer --timeout."""
 SLOWEST_CLUSTER = Connection(timeout_s=30.0)
-"""Defaults for the parameter `cluster`; they differ in the default of --timeout."""
+"""The default of the parameter `cluster` for a command that needs the longest --timeout."""
 
 
 def with_connection_options(command: Command) -> Command:
@@ -188,8 +191,9 @@ def is_typed(context: Context, parameter: str) -> bool:
 
 
 class Subcommands:
-    """Commands under one word. Each is called by its function's name up to the first underscore: `list_jobs` is `list`.
-    `alone` is the group's help, or the command that the word is by itself."""
+    """A group of commands under one word, such as `service`. Each is called by its function's name up to the first
+    underscore: `list_jobs` is `list`. `alone` is the group's help, or the command that the word is by itself.
+    """
 
     def __init__(self, alone: str | Command, *commands: Command) -> None:
         self.alone = alone

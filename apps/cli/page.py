@@ -1,4 +1,4 @@
-"""The command `page`."""
+"""The command `page`, which serves the cluster's web page on this host."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.credentials import credentials
 
 DEFAULT_PORT = 8050
+"""The port on which `page` listens by default."""
 
 
 def page(

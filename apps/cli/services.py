@@ -40,12 +40,14 @@ SERVICES = (
     Column("UPDATE", lambda row: _update(row), optional=1),
     Column("INSTANCES", lambda row: [c["task_id"] for c in row.get("copies", []) if c["task_id"]], optional=2),
 )
+"""The columns of `service list`."""
 VERSIONS = (
     Column("VERSION", lambda row: f"{'* ' if row['current'] else ''}{row['version']}", right=True),
     Column("OUTCOME", "outcome"),
     Column("CHANGED", "changed"),
     Column("WHY", "why", optional=1),
 )
+"""The columns of `service history`."""
 
 Name = Annotated[str, Argument(help="The service's name or number.")]
 Wait = Annotated[
@@ -121,7 +123,9 @@ def _notes(row: Row) -> list[str]:
 
 
 def _is_readable(row: Row) -> bool:
-    """Any framework can call itself a service, and its answer must not keep the others from being listed."""
+    """Whether a service's row has the expected form. Any framework can call itself a service, and its answer must not
+    keep the others from being listed.
+    """
     try:
         _notes(row)
         for column in SERVICES:

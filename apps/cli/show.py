@@ -30,12 +30,15 @@ if TYPE_CHECKING:
 
 
 MAX_ENDED = 20
+"""The most ended jobs that `jobs` lists by default."""
 MAX_ATTEMPTS = 3
-"""`jobs` lists so many jobs that have ended, and `why` so many attempts of an instance."""
+"""The most attempts of an instance that `why` lists."""
 AGENT_STATES = ("active", "disconnected", "recovering", "unreachable", "gone")
+"""The states by which `hosts` can filter."""
 FRAMEWORK_STATES = ("active", "disconnected", "removed")
+"""The states by which `frameworks` can filter."""
 TASK_STATES = tuple(state.lower() for state in TaskState if state is not TaskState.UNKNOWN)
-"""A task that a master can list is never UNKNOWN."""
+"""The states by which `tasks` can filter. A task that a master can list is never UNKNOWN."""
 
 
 def _state_option(states: Sequence[str]) -> object:

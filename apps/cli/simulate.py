@@ -1,4 +1,4 @@
-"""Simulated clusters: sim, replay."""
+"""The commands `sim` and `replay`, which run simulated clusters."""
 
 from __future__ import annotations
 
@@ -31,14 +31,23 @@ from mesos_actor.simulation.runs.story import tell_story, tell_workload
 from mesos_actor.simulation.runs.trial import Machine, Trial, TrialRun
 
 TOLD_EVERY_S = 5.0
+"""The interval between the progress lines of `sim`."""
 MAX_JOBS = 256
+"""The most simulations that run in parallel."""
 MAX_SEEDS_PER_CAUSE = 10
+"""The most seeds that are listed for one cause."""
 RUNS = 100
+"""The default number of simulations without job files."""
 BAD_DAYS = 20
+"""The default number of simulations with job files."""
 HOSTS = 3
+"""The default number of simulated hosts for job files."""
 MAX_HOSTS = 100
+"""The most simulated hosts for job files."""
 RESOURCES = "cpus:8;mem:32GiB;disk:500GiB;ports:[31000-32000]"
+"""The default resources of a simulated host."""
 TASK_S = 120.0
+"""The default run time of a simulated batch's task."""
 
 
 def sim(

@@ -1,4 +1,6 @@
-"""`sim FILE…`: plays somebody's own job files through bad days, and prints what those have cost each job."""
+"""`sim FILE…`: runs a user's job files in simulated clusters with random faults, and prints what the faults have cost
+each job.
+"""
 
 from __future__ import annotations
 

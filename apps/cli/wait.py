@@ -1,4 +1,4 @@
-"""`mesos-actor wait`."""
+"""The command `mesos-actor wait`, which waits for jobs to end and fetches their output files."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import AwaitedJob, JobRow
 
 REPORT_S = 10.0
-"""Without a terminal, `wait` prints its progress after this time, and then at most so often, if it has changed."""
+"""The least interval between the progress lines of `wait` without a terminal. A line is printed only if the progress
+has changed.
+"""
 
 
 def wait(

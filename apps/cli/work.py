@@ -75,7 +75,9 @@ def cancel(
 
 
 def _meant_attempts(cluster: Connection, word: str, job: JobRow) -> list[JobRow]:
-    """The number of a live attempt means that attempt alone. Any other word means all live attempts of the job."""
+    """Return the attempts that a word on the command line means. The number of a live attempt means that attempt alone.
+    Any other word means all live attempts of the job.
+    """
     if word in (str(job["number"]), job["framework_id"]) and not has_ended(job):
         return [job]
     return live_attempts(cluster, job)

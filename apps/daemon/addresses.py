@@ -20,8 +20,11 @@ from mesos_actor.transport.zmq import ZmqTransport
 from mesos_actor.transport.zmq_links import is_dialable
 
 CHECK_S = 3.0
+"""The interval at which an agent checks its announced address."""
 CLAIMED_S = 15.0
-"""By then, a master has ended the link of an agent that had the address before and is dead."""
+"""How long masters must refuse an agent's address as taken before the agent gives it up. By then, a master has ended
+the link of a dead agent that had the address before.
+"""
 _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
 """Addresses for documentation (RFC 5737, RFC 3849), to which only a default route leads."""
 

@@ -63,8 +63,9 @@ from mesos_actor.transport.security import Keys, user_key_dir
 from mesos_actor.transport.zmq import ZmqTransport
 
 LOCK_ENDING = ".lock"
+"""The suffix of a store's lock file."""
 CONTAINERIZERS_FILE = "containerizers"
-"""Names the agent's additional containerizers, if it has any, for `stop`."""
+"""The file that names the agent's additional containerizers, if it has any, for `stop`."""
 
 
 def open_agents_store(path: Path, launcher: Path, make_space: Callable[[], bool] = lambda: False) -> SqliteStore:
@@ -128,7 +129,9 @@ def isolation_of(config: StartConfig, has_master: bool) -> Choice:
 
 
 class AgentAssembly:
-    """`has_master`: the process is a one-host cluster. `transport` may be called once the runtime has started."""
+    """The builder that adds an agent's actor and ports to a runtime. `has_master`: the process is a one-host cluster.
+    `transport` may be called once the runtime has started.
+    """
 
     def __init__(self, config: StartConfig, has_master: bool, log: Log, transport: Callable[[], ZmqTransport]) -> None:
         self.config = config

@@ -27,9 +27,9 @@ class Gpus(NamedTuple):
 
     selection: GpuSelection
     names: tuple[str, ...]
-    """As `AgentSettings.visible_gpus`."""
+    """The GPUs' names, as in `AgentSettings.visible_gpus`."""
     are_assigned: bool
-    """As `AgentSettings.assigns_gpus`."""
+    """Whether tasks get the devices of their GPUs, as in `AgentSettings.assigns_gpus`."""
 
 
 def _controls_host(isolation: str) -> bool:

@@ -38,6 +38,7 @@ from mesos_actor.transport.routing.routes import split
 from mesos_actor.transport.security import Keys
 
 DEFAULT_PORT = 5051
+"""The default port of an agent's HTTP API."""
 
 
 def http_port_of(config: StartConfig) -> int:
@@ -51,7 +52,9 @@ def http_port_of(config: StartConfig) -> int:
 
 
 class AgentHttp:
-    """Adds the ports to `runtime`. `listen` is the agent's ZeroMQ endpoint, whose host the server listens on too."""
+    """The builder that adds the ports of an agent's HTTP API to `runtime`. `listen` is the agent's ZeroMQ endpoint,
+    whose host the server listens on too.
+    """
 
     def __init__(
         self,

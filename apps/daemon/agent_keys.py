@@ -14,10 +14,13 @@ from mesos_actor.transport.invitations import has_joined, store_published
 from mesos_actor.transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = {UpdateKeys: Sender.PORT}
+"""The messages that the port accepts, each with who may send it."""
 
 
 class KeysPort(BasePort):
-    """`transport` may be called once the runtime has started, and has keys."""
+    """The agent's port that admits users' keys and follows key rotations. `transport` may be called once the runtime
+    has started, and has keys.
+    """
 
     def __init__(self, transport: Callable[[], ZmqTransport], has_master: bool = False) -> None:
         self._has_master = has_master

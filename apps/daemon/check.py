@@ -30,7 +30,9 @@ from mesos_actor.transport.security import user_key_dir
 
 
 class Finding(NamedTuple):
-    """The result of one check. After an `error`, a start would fail or the agent could never take work."""
+    """The result of one check of `start --check`. After an `error`, a start would fail or the agent could never take
+    work.
+    """
 
     subject: str
     result: Literal["ok", "warning", "error"]

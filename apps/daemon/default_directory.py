@@ -21,7 +21,9 @@ from mesos_actor.runtime.storage.reserve import Reserve
 from mesos_actor.runtime.work_directory import location_of
 
 HOSTS_DIRECTORY = "by-host"
+"""The subdirectory that holds one work directory for each host."""
 HOST_FILE = "host.json"
+"""The file that describes the machine to which a work directory belongs."""
 
 
 class _Host(msgspec.Struct, frozen=True):

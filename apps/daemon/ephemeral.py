@@ -33,8 +33,9 @@ from mesos_actor.runtime.work_directory import STORE_FILE
 from mesos_actor.transport.codec import build_frame_decoder
 
 SQUEUE_TIMEOUT_S = 20.0
+"""The timeout for asking `squeue` when the surrounding Slurm job ends."""
 SAVED_FILE = "saved"
-"""In the work directory: nothing in it is needed any more."""
+"""The marker file that says that nothing in the work directory is needed any more."""
 
 
 def find_end_us(ends_in_s: float | None, environ: Mapping[str, str]) -> int:
@@ -48,7 +49,7 @@ def find_end_us(ends_in_s: float | None, environ: Mapping[str, str]) -> int:
 
 
 def _ask_slurm_for_end(environ: Mapping[str, str]) -> str:
-    """Slurm sets SLURM_JOB_END_TIME only since 23.02."""
+    """Ask Slurm when its job ends. Slurm sets SLURM_JOB_END_TIME only since 23.02."""
     job_id = environ[SLURM_JOB]
     variables = {name: value for name, value in environ.items() if not name.startswith("SQUEUE_")}
     try:
@@ -93,7 +94,9 @@ def own_work_dir(config: StartConfig) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def _locked_against_cleaning(work_dir: Path) -> Iterator[None]:
-    """systemd-tmpfiles deletes old files in /tmp and /var/tmp, but skips a locked directory: see tmpfiles.d(5)."""
+    """Lock the work directory. systemd-tmpfiles deletes old files in /tmp and /var/tmp, but skips a locked directory:
+    see tmpfiles.d(5).
+    """
     descriptor = os.open(work_dir, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_SH)

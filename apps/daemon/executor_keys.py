@@ -26,7 +26,7 @@ from mesos_actor.transport.security import Keys, executor_keys, read_or_create_s
 from mesos_actor.transport.zmq import ZmqTransport
 
 SEED_FILE = "executors.key"
-"""In the agent's directory: the secret from which executors' keys are derived. No rotation changes it."""
+"""The file in the agent's directory with the secret from which executors' keys are derived. No rotation changes it."""
 
 
 class ExecutorKeys:

@@ -1,4 +1,4 @@
-"""What a starting daemon tells the person who has started it."""
+"""The greeting and the warnings that a starting daemon prints for its user."""
 
 from __future__ import annotations
 
@@ -16,8 +16,11 @@ from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.storage.reserve import Reserve
 
 OPENED_FILE = "opened"
-"""In the work directory of a one-host cluster: the host at which other hosts could last reach the cluster."""
+"""The file in a one-host cluster's work directory that names the host at which other hosts could last reach the
+cluster.
+"""
 PROBE_S = 5.0
+"""The timeout of a master's test connection to its own announced address."""
 
 
 def greeting(config: StartConfig, role: str, where: str, *, may_send_requests: bool) -> list[str]:

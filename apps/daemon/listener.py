@@ -29,13 +29,17 @@ if TYPE_CHECKING:
 
 
 DEFAULT_AGENT_PORT = 5052
+"""The port on which an agent tries to listen by default."""
 LOOPBACK = "127.0.0.1"
+"""The IPv4 loopback address."""
 KEY_TROUBLE = ("handshakes_failed", "refused.by-peer")
 """Transport events that mean the peer has a different key, or none."""
 
 
 class Listener:
-    """The port on which a process listens. It uses only settings that no reload changes."""
+    """The opener of a process's transport, which chooses the address and the TCP port to listen on. It uses only
+    settings that no reload changes.
+    """
 
     def __init__(self, config: StartConfig, part: ProcessRole, keys: Keys | None, log: Log, reserve: Reserve) -> None:
         self.config = config

@@ -58,7 +58,9 @@ from mesos_actor.transport.zmq import ZmqTransport
 
 
 class TimedCore(SchedulerCore):
-    """Times its runs for actors/master_parts/term_metrics.py, because actors may not read a clock."""
+    """A scheduler core that times its runs for actors/master_parts/term_metrics.py, because actors may not read a
+    clock.
+    """
 
     def __init__(self, max_outstanding_share_permille: int) -> None:
         super().__init__(max_outstanding_share_permille)
@@ -96,10 +98,13 @@ class SyncThread:
 
 
 M_TRIM_THRESHOLD = -1
+"""The parameter of mallopt(3) for the free memory that the heap keeps."""
 M_MMAP_THRESHOLD = -3
-"""Parameters of mallopt(3)."""
+"""The parameter of mallopt(3) for the size from which a block gets its own mapping."""
 MAPPED_FROM_BYTES = 512 << 10
+"""The size from which a master's blocks of memory get their own mappings."""
 KEPT_FREE_BYTES = 4 << 20
+"""The free memory at the top of a master's heap that is not returned to the system."""
 
 
 def return_long_blocks() -> None:
@@ -115,11 +120,13 @@ def return_long_blocks() -> None:
 
 
 LOW_FACTOR = 2
-"""The history stops at this multiple of `disk_low_bytes`, before the master reports a full disk."""
+"""The multiple of `disk_low_bytes` at which the history stops, before the master reports a full disk."""
 
 
 class MasterAssembly:
-    """`transport` may be called once the runtime has started."""
+    """The builder that adds a master's actor, ports and gateway to a runtime. `transport` may be called once the
+    runtime has started.
+    """
 
     def __init__(
         self, config: StartConfig, part: ProcessRole, keys: Keys | None, transport: Callable[[], ZmqTransport]
@@ -182,7 +189,7 @@ class MasterAssembly:
         runtime.spawn("master", partial(self._master, runtime, LeaderFailures()))
 
     def _master_addresses(self) -> tuple[str, ...]:
-        """Its own first."""
+        """Return the masters' addresses, this master's first."""
         _, others = self._registry.own_and_others()
         return (self._transport().node.removeprefix("tcp://"), *others)
 

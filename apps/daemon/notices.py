@@ -1,4 +1,4 @@
-"""Tells an ephemeral agent that its host ends: after a signal, or when EC2 takes a spot instance back."""
+"""Notifies an ephemeral agent that its host will end: after a signal, or when EC2 takes a spot instance back."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ from mesos_actor.protocol.messages.hosts import HostEnding
 from mesos_actor.protocol.ports import Outlet
 
 POLL_S = 5.0
-"""As EC2's guide recommends. A notice comes two minutes ahead."""
+"""The interval at which EC2's metadata is polled, as its guide recommends. A notice comes two minutes ahead."""
 TIMEOUT_S = 2.0
+"""The timeout of an HTTP request for EC2's metadata."""
 MAX_ANSWER_BYTES = 4_096
+"""The most that is read of an answer of EC2's metadata service."""
 _EC2_MARKS = {"sys/class/dmi/id/sys_vendor": "Amazon EC2", "sys/hypervisor/uuid": "ec2"}
 
 
@@ -62,7 +64,7 @@ def _request(url: str, method: str, path: str, headers: Mapping[str, str]) -> st
 
 
 class NoticePort:
-    """Polls `metadata_url`, unless that is empty."""
+    """The agent's port for notices that its host will end. It polls EC2's `metadata_url`, unless that is empty."""
 
     def __init__(self, metadata_url: str) -> None:
         self._url = metadata_url

@@ -19,8 +19,11 @@ from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.senders import Sender, may_send
 
 RELEASE_FILE = "release"
+"""The name of the file with the oldest release that may use a directory."""
 RETRY_US = 10_000_000
+"""The pause before a failed write of the release file is tried again."""
 ACCEPTS: Mapping[type[Message], Sender] = {NoteRelease: Sender.PORT}
+"""The messages that the port accepts, each with who may send it."""
 
 
 def check_release(directory: Path) -> Release | None:
@@ -51,7 +54,7 @@ def check_release(directory: Path) -> Release | None:
 
 
 class ReleasePort(BasePort):
-    """Keeps the file up to date. Its constructor raises as `check_release` does."""
+    """The port that keeps a daemon's file `release` up to date. Its constructor raises as `check_release` does."""
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / RELEASE_FILE

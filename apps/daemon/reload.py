@@ -22,6 +22,7 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.config_values import without_password
 
 ACCEPTS: Mapping[type[Message], Sender] = {ReloadSettings: Sender.KEY_HOLDER}
+"""The messages that the port accepts, each with who may send it."""
 
 _OF_PORTS = {
     "master": (
@@ -39,7 +40,7 @@ RELOADED = frozenset(
 )
 """The settings that a reload applies."""
 SWITCHES = ("master.history_max_age_ms", "agent.oversubscription_permille")
-"""Of those, the ones whose value 0 leaves out a part of the process. A change from or to 0 needs a restart."""
+"""The reloadable settings whose value 0 leaves out a part of the process. A change from or to 0 needs a restart."""
 _AT_START = "containerizers get it once, at their start"
 _OF_HEALTH_CHECK = "it is read together with health_check, at the start"
 FIXED = {
@@ -54,7 +55,7 @@ FIXED = {
     "agent.health_check_timeout_ms": _OF_HEALTH_CHECK,
     "agent.orphan_timeout_ms": "an ephemeral agent reads it once, at its start",
 }
-"""The other settings of `[master]` and `[agent]`, each with the reason why it needs a restart."""
+"""The settings of `[master]` and `[agent]` that a reload cannot apply, each with the reason why it needs a restart."""
 FIRST_START = ("initialize", "replace", "join", "moved")
 """Settings for one start, which a reload ignores."""
 
@@ -103,8 +104,9 @@ def shown_value(value: Any) -> str:
 
 
 class SettingsPort(BasePort):
-    """Holds the running settings in `config`. `load` reads them again and raises ConfigError. `on_change` gets the
-    running settings after a reload has changed some."""
+    """The port that reloads a daemon's settings, and holds the running ones in `config`. `load` reads them again and
+    raises ConfigError. `on_change` gets the running settings after a reload has changed some.
+    """
 
     def __init__(
         self, config: StartConfig, role: str, load: Callable[[], StartConfig], on_change: Callable[[StartConfig], None]

@@ -27,19 +27,27 @@ from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.transport.security import Keys
 
 OTHER_KINDS = load_schedulers()
-"""Loaded with this module, so that the zygote has them."""
+"""The function that makes a scheduler, for each kind of job. They are loaded with this module, so that the zygote has
+them.
+"""
 NICENESS = 5
-"""Added to the master's niceness. Three busy processes then weigh as much as their master."""
+"""The niceness that a scheduler process adds to its master's. Three busy processes then weigh as much as
+their master.
+"""
 MAX_DATA_BYTES = 2 << 30
 """The memory limit of a process (RLIMIT_DATA)."""
 GC_AFTER = 700
-"""Python's default, in place of the command line's."""
+"""The garbage collector's threshold: Python's default, in place of the command line's."""
 OOM_SCORE_ADJ = 1_000
-"""If the host runs out of memory, the kernel kills scheduler processes before their master."""
+"""The OOM score adjustment of a scheduler process. If the host runs out of memory, the kernel kills scheduler processes
+before their master.
+"""
 WATCHDOG_S = 120
-"""SIGALRM ends a process whose loop is blocked this long. Normally its master, if alive, has killed it before."""
+"""How long a scheduler process's loop may be blocked before SIGALRM ends the process. Normally its master, if alive,
+has killed it before.
+"""
 CLOCK_STEP_S = 5.0
-"""A larger step of the wall clock, or a suspension of the host, restarts a process that runs cron jobs."""
+"""The largest step of the wall clock, or suspension of the host, that does not restart a process with cron jobs."""
 
 
 def _follow_wall_clock(runtime: Runtime, offset_s: float) -> None:

@@ -1,4 +1,4 @@
-"""Ends what `start` has begun in a work directory: the master or agent, the tasks and their launcher.
+"""The work of `mesos-actor stop`: ends the master or agent of a work directory, its tasks and their launcher.
 
 A running agent stops its tasks itself, and tells the leader (actors/agent_parts/leaving/shutdown.py). `end_tasks`
 is for the tasks that are left without an agent.
@@ -59,18 +59,21 @@ from mesos_actor.runtime.work_directory import (
 PATIENCE_S = 20.0
 """How long a process may take to exit or to answer, beyond the grace periods of tasks."""
 LOOK_AGAIN_S = 0.02
+"""The pause between two checks of whether something has ended."""
 PROGRESS_FILE = "stopping"
-"""In the state directory: the tasks that the agent is stopping. The daemon writes the file again and again, so that
-`stop` can tell a long grace period from a process that hangs."""
+"""The file in the state directory that lists the tasks which the agent is stopping. The daemon writes the file again
+and again, so that `stop` can tell a long grace period from a process that hangs.
+"""
 PROGRESS_S = 2.0
+"""The interval at which a stopping daemon rewrites its progress file."""
 M = TypeVar("M", bound=Message)
 
 
 class Stopped(NamedTuple):
-    """What `end_daemon` has ended."""
+    """The result of stopping a daemon: its process and the tasks that were ended."""
 
     pid: int
-    """0 if no process ran."""
+    """The daemon's process id; 0 if no process ran."""
     tasks: list[str]
     """The names of the tasks and executors that its agent has stopped."""
 

@@ -1,4 +1,4 @@
-"""`python -m mesos_actor.apps.gateway CONFIG`."""
+"""The entry point of a gateway's process: `python -m mesos_actor.apps.gateway CONFIG`."""
 
 import sys
 

@@ -35,14 +35,15 @@ from mesos_actor.transport import master_list
 from mesos_actor.transport.security import load_keys
 
 WARM_UP_S = 2.0
-WARM_UP_POLL_S = 0.01
 """How long a new gateway waits for the leader's state before it takes connections, to spare early clients a 503."""
+WARM_UP_POLL_S = 0.01
+"""The interval at which a new gateway checks whether it has the leader's state."""
 GC_AFTER = 50_000
 """Allocations between two runs of the cycle collector, which would otherwise scan the mirror too often."""
 
 
 class Gateway:
-    """The gateway's actor and ports. Raises SecurityError if the keys cannot be read."""
+    """The HTTP gateway's process, with its actor and ports. Raises SecurityError if the keys cannot be read."""
 
     def __init__(self, config: GatewayConfig, log: Log) -> None:
         self._config = config

@@ -10,9 +10,11 @@ PACKAGE = __file__.rsplit("/", 3)[0]
 """The directory of `mesos_actor`."""
 
 _STARTUP_PREFIXES = (b"LANG", b"LC_", b"LOCPATH", b"LD_", b"GLIBC_", b"MALLOC_", b"OPENSSL_")
-"""Of the variables that the loader and the libraries read when a process starts."""
+"""The prefixes of the variables that the loader and the libraries read when a process starts."""
 _STARTUP_NAMES = (b"HOME", b"MESOS_CONTAINER_ID", b"MESOS_ACTOR_LAUNCH")
-"""The home may hold packages. The others give each task its own resident, and let the launcher find that."""
+"""Further variables in which commands must agree to share a resident. The home may hold packages. The others give each
+task its own resident, and let the launcher find that.
+"""
 _IN_EACH_REQUEST = (b"PYTHONUNBUFFERED", b"PYTHONIOENCODING", b"PYTHONDONTWRITEBYTECODE")
 
 _SYSCALLS = {"x86_64": (250, 252), "aarch64": (219, 31), "riscv64": (219, 31), "ppc64le": (271, 274)}

@@ -1,4 +1,6 @@
-"""Hands a command to the resident, and stands in for it until it ends. `request` has the conversation."""
+"""The front: the process that a user starts. It hands its command to the resident process, and stands in for the
+command until that ends. `request` has the protocol.
+"""
 
 import posix
 import sys
@@ -15,6 +17,7 @@ else:
     import _signal as signal
 
 OFF_VARIABLE = "MESOS_ACTOR_NO_RESIDENT"
+"""The environment variable that turns the resident off."""
 SERVED = {
     "mesos-actor": (
         *("run", "submit", "wait", "cancel", "kill", "hold", "release", "update", "requeue", "exec"),

@@ -1,4 +1,6 @@
-"""Whether the limits of our cgroup, such as a task's, leave headroom for a resident, which must not get work killed."""
+"""Checks whether the limits of our cgroup, such as a task's, leave headroom for a resident process, which must not get
+work killed.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +13,26 @@ from mesos_actor.isolation.memory_use import read_cgroup_memory
 
 
 class Headroom(NamedTuple):
-    """What must be free below every limit."""
+    """An amount of memory and a number of processes that must be free below every cgroup limit."""
 
     memory_bytes: int
     processes: int
 
 
 TO_START = Headroom(memory_bytes=96 << 20, processes=24)
-"""For the resident, which takes about 35 MiB, and for TO_STAY."""
+"""The headroom needed to start a resident: about 35 MiB for the resident itself, and TO_STAY."""
 TO_STAY = Headroom(memory_bytes=48 << 20, processes=16)
-"""For the next command, and for what the other processes may take before the resident looks again."""
+"""The headroom that a resident needs to stay: for the next command, and for what the other processes may take before
+the resident checks again.
+"""
 UNLIMITED = Headroom(memory_bytes=1 << 60, processes=1_000)
-"""Tells a cgroup in which headroom may soon be short from others. systemd limits the processes of every login."""
+"""The headroom from which a cgroup counts as unlimited, so that it is checked rarely. systemd limits the processes of
+every login.
+"""
 _LEAST_ADDRESS_SPACE_BYTES = 1 << 30
-"""A worker has the modules of all commands, so it would fail at a tight `ulimit -v` that its command alone can meet."""
+"""The least limit on the address space under which a resident is used. A worker has the modules of all commands, so it
+would fail at a tight `ulimit -v` that its command alone can meet.
+"""
 _OWN_CGROUPS = Path("/proc/self/cgroup")
 _MOUNT = Path("/sys/fs/cgroup")
 

@@ -1,4 +1,4 @@
-"""Notices that a new process would load other code than this one has."""
+"""Detects that the installed code has changed since the resident process loaded it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import sys
 
 
 class Installation:
-    """The files of the loaded modules, as they are now.
+    """A snapshot of the change times of the loaded modules' files.
 
     Ours are watched one by one, since an editable installation is changed in place. An installer that replaces a
     library or the interpreter changes a directory of `sys.path`.

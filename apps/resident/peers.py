@@ -1,4 +1,5 @@
-"""Whether the process at the other end of a connection is our equal, so that neither gains anything from the other.
+"""Mutual authentication of a command and the resident process: checks that the peer of a connection has the same
+privileges, so that neither gains anything from the other.
 
 Anybody in the network namespace can connect to an abstract socket, or take its name. So the front and the worker both
 make the same checks, before any descriptor or variable is sent:
@@ -29,7 +30,7 @@ _SCHEDULING_FIELDS = (19, 40, 41)
 _MAX_FILE_BYTES = 1 << 20
 _NUMBER_BYTES = 8
 _CREDENTIALS_BYTES = 12
-"""Of a `struct ucred`, which begins with the pid."""
+"""The size of a `struct ucred`, which begins with the pid."""
 
 
 class Process:
@@ -149,5 +150,5 @@ def _exchange(link: _socket.socket, number: int) -> tuple[int, int]:
 
 
 def _pid_in(credentials: bytes) -> int:
-    """It is 0 for a process outside our pid namespace."""
+    """Return the pid in a peer's credentials; 0 for a process outside our pid namespace."""
     return int.from_bytes(credentials[:4], sys.byteorder)

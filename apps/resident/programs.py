@@ -27,7 +27,9 @@ def load() -> None:
 
 
 def _build_commands() -> None:
-    """The tree keeps each command that it has built, and a command keeps the option `--help` from its first use."""
+    """Build the commands ahead of time. The tree keeps each command that it has built, and a command keeps the option
+    `--help` from its first use.
+    """
     from typer import Context
 
     from mesos_actor.apps.cli.app import command_tree
@@ -43,7 +45,7 @@ def _build_commands() -> None:
 
 
 def _import_late_modules() -> None:
-    """These are imported by the commands while they run."""
+    """Import the modules that the commands would import while they run."""
     import hashlib  # noqa: F401
 
     from mesos_actor.apps.cli.views import job_view, queue_view, why_view  # noqa: F401
@@ -57,7 +59,9 @@ def _import_late_modules() -> None:
 
 
 def _rehearse() -> None:
-    """Regular expressions and msgspec's plans for types are made at their first use, which is half of a `submit`."""
+    """Warm the caches. Regular expressions and msgspec's plans for types are made at their first use, which is half of
+    a `submit`.
+    """
     from mesos_actor.apps.terminal.table import Column
     from mesos_actor.features.jobs.specs.jobs import batch_spec
     from mesos_actor.runtime.config_values import master_addresses

@@ -1,4 +1,4 @@
-"""What the front and its worker say to each other, once each has been authenticated.
+"""The protocol between a command's front process and its worker, once each has been authenticated.
 
 | from | message | if it does not come |
 |---|---|---|
@@ -15,16 +15,19 @@ import marshal
 import sys
 
 READY = b"ready"
+"""The worker's message that it is ready to run the command."""
 GO = b"go"
+"""The front's message that lets the worker run the command."""
 MAX_DESCRIPTORS = 253
-"""In one message, by unix(7)."""
+"""The most file descriptors in one message, by unix(7)."""
 MAX_REQUEST_BYTES = 1 << 18
+"""The largest encoded `CommandRequest`."""
 _DESCRIPTOR_BYTES = 4
 _CREDENTIALS_SPACE_BYTES = 64
 
 
 class CommandRequest:
-    """A command, and what the worker takes over from the front.
+    """The request with which a front process hands its command, and the state to take over, to a worker.
 
     Its descriptors are the front's directory, the reading end of the front's lifeline, and then those of `inherited`.
     """
@@ -46,7 +49,7 @@ class CommandRequest:
 
 
 def send_request(link: _socket.socket, request: CommandRequest, descriptors: list[int]) -> None:
-    """Raises OSError, also if the request or the number of descriptors is too large."""
+    """Send a request to the worker. Raises OSError, also if the request or the number of descriptors is too large."""
     numbers = b"".join(number.to_bytes(_DESCRIPTOR_BYTES, sys.byteorder) for number in descriptors)
     link.sendmsg([marshal.dumps(vars(request))], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, numbers)])
 

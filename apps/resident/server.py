@@ -1,4 +1,5 @@
-"""The resident: loads the commands, and forks a worker for each front.
+"""The resident process: a fork server that loads the commands once, and forks a worker for each command that is handed
+over.
 
 It never reads from a connection, and opens no key. So no worker finds anything of an earlier command in its memory.
 It has no thread, and ends when it is idle, when its installation changes, or when its cgroup runs out of headroom.
@@ -18,17 +19,21 @@ from mesos_actor.apps.resident import headroom, peers, programs
 from mesos_actor.apps.resident.installation import Installation
 
 IDLE_S = 300.0
+"""The time without a command after which the resident exits."""
 LOOK_S = 0.5
-"""The interval between looks at the headroom that a cgroup with limits has."""
+"""The interval between checks of the headroom in a cgroup with limits."""
 UNLIMITED_LOOK_S = 20.0
+"""The interval between checks of the headroom in a cgroup without tight limits."""
 MAX_WORKERS = 256
-"""Further commands run by themselves."""
+"""The most workers at once. Further commands run by themselves."""
 _CLOCK_SLACK_NS = 20_000_000
-"""File times are coarser than the clock."""
+"""The allowance for file times, which are coarser than the clock."""
 
 
 class Resident:
-    """Loads the commands. `listener` is bound, and refuses connections until `serve` is called."""
+    """The fork server that preloads the commands, and forks a worker for each. `listener` is bound, and refuses
+    connections until `serve` is called.
+    """
 
     def __init__(self, listener: socket.socket, started_ns: int) -> None:
         with peers.own_process() as own:

@@ -16,12 +16,13 @@ import time
 from mesos_actor.apps.resident import address, headroom, peers
 
 REPEATED_WITHIN_S = 10.0
-"""A command starts a resident if the previous command began at most this long ago."""
+"""The longest time since the previous command's start at which a command starts a resident."""
 START_PAUSE_S = 10.0
 """The least time between two starts, which bounds the cost of a resident that cannot live."""
 LISTENER = 3
 """The descriptor at which a resident finds its socket."""
 PROGRAM = "mesos_actor.apps.resident"
+"""The module that a resident's process runs."""
 
 _RECORD = struct.Struct("=16sdd")
 """The end of a socket's name, the time of its last command, and that of its last start."""
@@ -83,7 +84,7 @@ def _note_command(name: bytes) -> bool:
 
 
 def _open_records() -> int:
-    """Raises OSError, also if somebody else has put something in the file's place."""
+    """Open the file of commands' times. Raises OSError, also if somebody else has put something in the file's place."""
     directory = os.environ.get("XDG_RUNTIME_DIR", "")
     if not os.access(directory, os.W_OK):  # `su` and batch jobs inherit one that is another's, or absent
         directory = "/tmp"

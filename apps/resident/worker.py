@@ -1,4 +1,4 @@
-"""A worker takes the place of a front, and runs its command."""
+"""The worker: a process that the resident forks to run one command in place of the user's own process, the front."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def _adopt_settings(request: CommandRequest, front: peers.Process) -> None:
 
 
 def _open_output(number: int, request: CommandRequest, errors: str) -> io.TextIOWrapper:
-    """As CPython's `create_stdio` does."""
+    """Open a standard output stream as CPython's `create_stdio` does."""
     raw = io.FileIO(number, "w", closefd=False)
     if request.is_unbuffered:
         return io.TextIOWrapper(raw, request.encoding, errors, "\n", write_through=True)

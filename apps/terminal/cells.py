@@ -13,7 +13,9 @@ MEBIBYTE_RESOURCES = ("mem", "disk")
 
 
 class Quantity(str):
-    """The text of a number. A table sorts it by `value`, and draws a bar for `fraction` (0 to 1) if there is space."""
+    """A table cell with the text of a number. A table sorts it by `value`, and draws a bar for `fraction` (0 to 1) if
+    there is space.
+    """
 
     value: float
     fraction: float | None

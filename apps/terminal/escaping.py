@@ -6,15 +6,19 @@ import codecs
 import re
 
 MAX_PARAMETER_CHARS = 64
+"""The most characters of parameters in a colour sequence that is let through."""
 _BEGINNING = rf"\x1b\[[0-9;:]{{0,{MAX_PARAMETER_CHARS}}}"
 _CONTROL = re.compile(rf"({_BEGINNING}m|\x1b\[K)|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 _UNFINISHED = re.compile(rf"({_BEGINNING}|\x1b)\Z")
 RESET = b"\x1b[0m"
+"""The terminal sequence that ends all colours."""
 
 
 class Escaper:
-    """Filters one stream. Text, tabs, line ends, colours and the erasing of a line's rest pass. Other control
-    characters, and bytes that are not text in `encoding`, are written as `\\x1b`."""
+    """A filter that escapes the terminal control sequences in one stream of output. Text, tabs, line ends, colours and
+    the erasing of a line's rest pass. Other control characters, and bytes that are not text in `encoding`, are written
+    as `\\x1b`.
+    """
 
     def __init__(self, encoding: str) -> None:
         self._encoding = encoding

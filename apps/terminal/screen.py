@@ -18,9 +18,11 @@ from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.runtime.standard_streams import complain
 
 INTERVAL_S = 2.0
+"""The default interval at which `--watch` repeats a command."""
 ENTER = "\x1b[?1049h\x1b[?25l\x1b[?7l"
+"""The terminal sequence that switches to the alternate screen, without cursor and line wrapping."""
 LEAVE = "\x1b[?7h\x1b[?25h\x1b[?1049l"
-"""Switch to the alternate screen without cursor and line wrapping, and back."""
+"""The terminal sequence that leaves the alternate screen, and restores cursor and line wrapping."""
 
 
 class _Capture(io.StringIO):

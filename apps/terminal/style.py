@@ -1,4 +1,4 @@
-"""What a terminal can show: its width, colours and bars. Colour only repeats what the text says."""
+"""A terminal's capabilities: its width, colours and bars. Colour only repeats what the text says."""
 
 from __future__ import annotations
 
@@ -7,10 +7,15 @@ import sys
 from typing import IO, NamedTuple
 
 BOLD = "1"
+"""The ANSI code for bold text."""
 DIM = "2"
+"""The ANSI code for dim text."""
 RED = "31"
+"""The ANSI code for red text."""
 GREEN = "32"
+"""The ANSI code for green text."""
 YELLOW = "33"
+"""The ANSI code for yellow text."""
 _WORDS = {
     RED: "failed error lost dropped unreachable unhealthy down stopped refused denied silent critical",
     YELLOW: "disconnected recovering staging starting killing pending waiting cordoned draining drained scheduled "
@@ -23,7 +28,9 @@ COLOUR_OF = {word: colour for colour, words in _WORDS.items() for word in words.
 
 
 class Style(NamedTuple):
-    """How to draw. The default is for a pipe: unlimited width, no colours and no bars."""
+    """The drawing style of an output stream: its width, and whether it gets colours and bars. The default is for a
+    pipe: unlimited width, no colours and no bars.
+    """
 
     width: int = 0
     """Columns of the terminal; 0 is unlimited."""
@@ -68,6 +75,7 @@ class Style(NamedTuple):
 
 
 PLAIN = Style()
+"""The style for a pipe: unlimited width, no colours and no bars."""
 
 
 def colour_of(state: str) -> str:

@@ -1,4 +1,4 @@
-"""How a `Client`'s requests travel: on an asyncio loop (`looped`), or blocking the caller (`blocking`)."""
+"""The channels that carry a `Client`'s requests: on an asyncio loop (`looped`), or blocking the caller (`blocking`)."""
 
 from __future__ import annotations
 
@@ -15,20 +15,25 @@ if TYPE_CHECKING:
     from mesos_actor.transport.security import Keys
 
 Report = Callable[[str, Mapping[str, object]], None]
-"""Receives the transport's events, such as a failed handshake."""
+"""A callback that receives the transport's events, such as a failed handshake."""
 LOST_S = 20.0
-"""After this time, and then after twice as long each time, the request is sent again although its probe has no answer.
-A master whose inbox is full may have dropped both."""
+"""The time after which a request is sent again although its probe has no answer; it doubles each time. A master whose
+inbox is full may have dropped both.
+"""
 PROBE = "probe-"
 """The start of a probe's operation id. Its number follows."""
 KEEP_S = 30.0
-"""A request is forgotten if its caller has not come back for this long."""
+"""The time after which a request is forgotten if its caller has not come back."""
 BULK_REQUESTS = ("ReadFile", "ListFiles", "FindRemovals", "SendWorkdir")
-"""A master drops these when too many are open, and relies on their repetition (features/results)."""
+"""The classes of requests for bulk data. A master drops these when too many are open, and relies on their repetition
+(features/results).
+"""
 
 
 class Channel(Protocol):
-    """Carries requests and their answers, and keeps the list of masters up to date. It knows nothing of leaders."""
+    """The interface that carries a client's requests and their answers, and keeps the list of masters up to date. It
+    knows nothing of leaders.
+    """
 
     @property
     def keys(self) -> Keys | None:
@@ -58,7 +63,7 @@ class Channel(Protocol):
 
 
 class Pending(msgspec.Struct):
-    """A request that has been sent."""
+    """A client's request that has been sent to a master, with its answer once that arrives."""
 
     repeat_at_s: float
     patience_s: float
@@ -70,8 +75,8 @@ class Pending(msgspec.Struct):
 
 
 class UnansweredRequests:
-    """The requests to masters for which nobody waits right now. A channel calls `begin` before it waits for an answer,
-    and `keep` if that wait times out.
+    """A client's unanswered requests to masters whose wait has timed out, kept so that a retry sends no second copy. A
+    channel calls `begin` before it waits for an answer, and `keep` if that wait times out.
 
     A link that stands has delivered the request. A copy would only make a slow leader slower, which would cause more
     copies: such an overload outlasts its trigger. So a caller who asks again under the same id goes on waiting.

@@ -36,9 +36,9 @@ T = TypeVar("T")
 CONNECT_S = 0.25
 """How long a name may take to resolve, and a TCP connection to stand."""
 SILENT_S = 5.0
-"""After so long without an answer that was due, not even to a ping, the network may have changed under a connection."""
+"""The time without a due answer, even to a ping, after which the network may have changed under a connection."""
 FRESH_KEYS_S = 1.0
-"""From this age on, the channel looks for changed keys before each request."""
+"""The age from which the channel checks for changed keys before each request."""
 
 _troubled: set[Node] = set()
 """The masters for which this process has needed the full transport. They get it at once the next time."""
@@ -56,11 +56,13 @@ def complete(work: Coroutine[Any, Any, T]) -> T:
 
 
 class _Trouble(Exception):
-    """The full transport is needed."""
+    """The exception that makes a blocking channel switch to the full transport."""
 
 
 def _run(runner: asyncio.Runner, work: Coroutine[Any, Any, T]) -> T:
-    """Only Ctrl-C cancels the work. The runner forgets one that comes just as it has set its handler."""
+    """Run a coroutine to its end. Only Ctrl-C cancels the work. The runner forgets one that comes just as it has set
+    its handler.
+    """
     from asyncio import CancelledError
 
     try:
@@ -70,7 +72,9 @@ def _run(runner: asyncio.Runner, work: Coroutine[Any, Any, T]) -> T:
 
 
 class BlockingChannel:
-    """A `Channel` whose coroutines never suspend; run them with `complete`."""
+    """A client's channel to the masters that blocks its caller. Its coroutines never suspend; run them with
+    `complete`.
+    """
 
     def __init__(self, masters: KnownMasters, keys: Keys | None, report: Report) -> None:
         self._masters = masters

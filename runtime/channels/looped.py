@@ -52,16 +52,19 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     ),
     Sender.ASKED,
 )
-"""A client accepts only answers to its own requests."""
+"""The messages that a client accepts: only answers to its own requests."""
 SETTINGS = TransportSettings(max_dialled=10_000)
+"""The settings of a client's transport."""
 OF_SESSIONS = (StartExec, AttachContainer, ReadExec, WriteExec, ControlExec)
-"""A session needs its link all the time, as in a wide `srun`. So these requests never wait for another host's."""
+"""The requests of exec sessions, which never wait for another host's. A session needs its link all the time, as in a
+wide `srun`.
+"""
 TICK_S = 1.0
-"""A timeout is counted in such steps, so that a blocked loop, as under `logs | less`, is not blamed on the peer."""
+"""The step in which a timeout is counted, so that a blocked loop, as under `logs | less`, is not blamed on the peer."""
 
 
 class LoopedChannel:
-    """A `Channel` on the running loop, for any number of requests at once, to masters and agents."""
+    """A client's channel on the running asyncio loop, for any number of requests at once, to masters and agents."""
 
     _transport: ZmqTransport
 

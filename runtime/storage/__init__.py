@@ -1,1 +1,1 @@
-"""What durable stores need of a disk: checksums, proof of the length of a log, and a reserve of space."""
+"""Building blocks of durable stores: checksums, a log's high-water mark, and a reserve of disk space."""

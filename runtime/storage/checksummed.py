@@ -10,17 +10,20 @@ import zlib
 from collections.abc import Iterable, Iterator
 
 _HEAD = struct.Struct("<8sII")
-"""Magic, version, checksum of the version's bytes and the body."""
+"""A blob's header: magic, version, and the checksum of the version's bytes and the body."""
 _VERSION = struct.Struct("<I")
 HEAD_BYTES = _HEAD.size
+"""The size of a blob's checksummed header."""
 
 
 class Unusable(Exception):
-    """The data is not a valid blob of this kind; the text says why. Callers convert this to their own errors."""
+    """The error for data that is not a valid checksummed blob of the expected kind; the text says why. Callers convert
+    this to their own errors.
+    """
 
 
 class Newer(Unusable):
-    """Undamaged, but of a version that this release does not know."""
+    """The error for a blob that is undamaged, but of a version that this release does not know."""
 
 
 def seal(magic: bytes, version: int, body: bytes) -> bytes:

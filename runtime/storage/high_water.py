@@ -17,11 +17,13 @@ _MAGIC = b"mactmrk\n"
 _VERSION = 1
 _BODY = struct.Struct("<16s3Q")
 MARK_BYTES = HEAD_BYTES + _BODY.size
-"""Less than a sector, so the write is atomic."""
+"""The size of a mark's file. It is less than a sector, so the write is atomic."""
 
 
 class Mark(NamedTuple):
-    """`log` is the log's id: 16 random bytes chosen at its creation. Each log defines the meaning of `numbers`."""
+    """A log's high-water mark. `log` is the log's id: 16 random bytes chosen at its creation. Each log defines the
+    meaning of `numbers`.
+    """
 
     log: bytes
     numbers: tuple[int, int, int]

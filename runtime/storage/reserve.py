@@ -19,19 +19,23 @@ from mesos_actor.protocol.errors import DiskFull
 FULL = (errno.ENOSPC, errno.EDQUOT)
 """Error numbers for a file system or quota that has no space or no inodes left."""
 REFUSED = (*FULL, errno.EROFS)
-"""FULL, or a read-only file system: nothing was written, and the write may be retried."""
+"""The error numbers of a full or read-only file system: nothing was written, and the write may be retried."""
 PIECES = 8
+"""The number of files in the reserve."""
 RESERVE_BYTES = 16 << 20
-"""Enough for hours of an agent's records: its store writes about 4 KiB per change."""
+"""The size of the reserve, which is enough for hours of an agent's records: its store writes about 4 KiB per change."""
 SMALLEST_SHARE = 8
-"""The reserve takes at most 1/8 of a small file system."""
+"""The divisor that bounds the reserve on a small file system: it takes at most 1/8."""
 PLENTY = 4
-"""The reserve is created or refilled when this multiple of its size is free."""
+"""The multiple of the reserve's size that must be free for the reserve to be created or refilled."""
 PAUSE_S = 0.5
+"""The least time between the releases of two pieces."""
 
 
 class Reserve:
-    """The reserve in `directory`, which is created if missing. No space is allocated before `allocate`."""
+    """A reserve of preallocated disk space in `directory`, which is created if missing. No space is allocated before
+    `allocate`.
+    """
 
     def __init__(
         self, directory: Path, size_bytes: int = RESERVE_BYTES, now_s: Callable[[], float] = time.monotonic

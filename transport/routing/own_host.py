@@ -11,7 +11,7 @@ from mesos_actor.transport.routing.routes import Route, Routes, probe, split
 
 _IPV6_ADDR_PREFERENCES = 72
 _PREFER_SRC_PUBLIC = 2
-"""RFC 5014. Python has no names for them."""
+"""The flag of RFC 5014 that prefers a public source address. Python has no name for it or for its option."""
 
 
 def bracketed(host: str) -> str:
@@ -68,7 +68,9 @@ def listening_at(announced: str) -> str:
 
 
 class RoutesToAgent(Routes):
-    """An executor's routes. If its agent's address does not lead to this host, or no longer, loopback does."""
+    """The routes from an executor to its agent. If its agent's address does not lead to this host, or no longer,
+    loopback does.
+    """
 
     _loopback: Route | None = None
 

@@ -1,4 +1,4 @@
-"""How to reach a node: at which of its name's addresses, and whether directly or through a master's relay.
+"""The choice of a route to a node: one of its name's addresses, directly or through a master's relay.
 
 ZeroMQ would resolve names on its one network thread, where a slow name server holds up all traffic (libzmq's issues
 2961 and 3243). So it only gets numeric addresses, and a name's last answer serves while there is no better one.
@@ -31,16 +31,21 @@ T = TypeVar("T")
 HEAD_START_S = 0.25
 """How long the usual route is tried alone (RFC 8305, "Connection Attempt Delay")."""
 PROBE_S = 3.0
+"""The timeout for probing a route, and the default one for looking up a name."""
 NAME_AGE_S = 30.0
-"""An older answer is still used, while the name is looked up again."""
+"""The age at which a name is looked up again. The older answer is used meanwhile."""
 DETOUR_AGE_S = 60.0
-"""So long after another route was found, a new link tries the direct route first again."""
+"""The time after finding another route at which a new link tries the direct route first again."""
 MAX_REMEMBERED = 10_000
+"""The most entries in each cache of names or routes."""
 CHUNK_BYTES = 128 << 10
 """The most that waits in a process for each direction of a relayed connection."""
 RETRY_S = 0.5
+"""The pause before a failed connection step is tried again."""
 MAX_TEMP_BYTES = 80
-"""A longer temporary directory leaves no space in the 104 bytes of a Unix socket's path."""
+"""The longest usable path of the temporary directory. A longer temporary directory leaves no space in the 104 bytes of
+a Unix socket's path.
+"""
 _TCP_OPTIONS = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 10, "TCP_USER_TIMEOUT": 60_000}
 """End a relayed connection whose other end has been dead for a minute. Not every system has them."""
 
@@ -148,7 +153,9 @@ def _look_up(host: str) -> Future[None]:
 
 
 class Route(NamedTuple):
-    """Where to open the TCP connection, as a numeric `host:port`; and what to ask for there if that is a relay."""
+    """A route to a peer: the numeric `host:port` of the TCP connection, and what to ask for there if that is
+    a relay.
+    """
 
     address: str
     request: socks.SocksRequest | None = None
@@ -176,8 +183,8 @@ class Route(NamedTuple):
 
 
 class Bridge:
-    """Joins each connection of one ZeroMQ socket to a relay. It takes over `listening`, where that socket connects,
-    and closes `held` at its end.
+    """A local proxy that joins each connection of one ZeroMQ socket to a master's relay. It takes over `listening`,
+    where that socket connects, and closes `held` at its end.
 
     ZeroMQ's own SOCKS client must stay unused: libzmq 4.3.5 can abort the process when such a socket is closed. Like
     ZeroMQ, bridges work on a thread of their own, because a user's code may hold up the owner's loop.
@@ -298,7 +305,9 @@ _detours: dict[str, tuple[float, Route]] = {}
 
 
 class Routes:
-    """The routes of one process. `masters` are the masters that may relay; assign it when they change."""
+    """The routes from one process to its peers. `masters` are the masters that may relay; assign it when they
+    change.
+    """
 
     def __init__(self, masters: Sequence[Address] = (), word: str = "") -> None:
         """`word` is the cluster's `relay_pass`."""

@@ -13,21 +13,29 @@ from __future__ import annotations
 from typing import NamedTuple
 
 VERSION = b"\x05"
+"""The first byte of every SOCKS 5 message."""
 GREETING = b"\x05\x01\x00"
+"""A client's first message, which offers no authentication."""
 GREETED = b"\x05\x00"
+"""The relay's answer to the greeting."""
 GRANTED = b"\x05\x00\x00\x01" + bytes(6)
+"""The relay's answer to a request that it grants."""
 CONNECT = 0x01
+"""The command that asks for a relayed connection."""
 PROBE = 0x02
+"""The command that asks whether a relayed connection would work."""
 ANSWER = 0x03
-"""To connect; to learn whether that would work; and an agent's end of a tunnel, whose token follows the pass."""
+"""The command that opens an agent's end of a tunnel. The tunnel's token follows the pass."""
 FORWARDED = 0x40
-"""Added to the command by a master that passes a request on, so that it is passed on only once."""
+"""The flag that a master adds to the command when it passes a request on, so that it is passed on only once."""
 PASS_CHARS = TOKEN_CHARS = 32
+"""The length of the cluster's pass, and of a tunnel's token."""
 MAX_HOST_CHARS = 255 - PASS_CHARS - TOKEN_CHARS - 1
+"""The longest host name that fits into a request."""
 
 
 class SocksRequest(NamedTuple):
-    """What a peer asks for. An empty `host` is the master that is asked."""
+    """A peer's SOCKS request to a master's relay. An empty `host` is the master that is asked."""
 
     command: int
     word: str

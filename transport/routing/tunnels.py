@@ -23,9 +23,11 @@ from mesos_actor.transport.routing.own_host import listening_at
 from mesos_actor.transport.routing.routes import PROBE_S, Routes, addresses_of, join, open_connection, receive, split
 
 MAILBOX = "tunnels"
+"""The name of the agent's port that opens tunnels."""
 ACCEPTS: Mapping[type[Message], Sender] = {OpenTunnel: Sender.MASTER}
+"""The messages that the port accepts, each with who may send it."""
 MAX_TUNNELS = 1_024
-"""A further one is not opened, and its client tries again."""
+"""The most open tunnels of an agent. A further one is not opened, and its client tries again."""
 _SIGNATURE_BYTES = 10
 _GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x00" + b"CURVE".ljust(52, b"\0")
 _MECHANISM = slice(12, 32)
@@ -33,7 +35,9 @@ _MECHANISM = slice(12, 32)
 
 
 class TunnelPort(BasePort):
-    """`routes()` are the agent's. `bind` is the host on which it listens; empty for every interface."""
+    """The agent's port that opens tunnels for connections that a master relays. `routes()` are the agent's. `bind` is
+    the host on which it listens; empty for every interface.
+    """
 
     def __init__(self, routes: Callable[[], Routes], bind: str) -> None:
         self._routes = routes

@@ -1,1 +1,3 @@
-"""How an agent leaves: an ephemeral one for good (departure.py), a lasting one until its next start (shutdown.py)."""
+"""The agent's parts for leaving the cluster: an ephemeral agent for good (departure.py), a lasting one until its next
+start (shutdown.py).
+"""

@@ -1,4 +1,4 @@
-"""When an ephemeral agent leaves the cluster.
+"""The departure of an ephemeral agent from the cluster.
 
 A notice, its end time or idleness makes it ask the leader for a drain with removal. It repeats that until the leader
 shuts it down, so a lost message or a new leader needs nothing else. It exits unasked only when its time is up, or when
@@ -25,21 +25,29 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 
 TIMER = "departure"
+"""The timer that checks whether a departure is due."""
 MAX_NOTICE_US = 60 * SECOND_US
-"""The drain begins this long before the end time, but takes at most a fifth of the agent's life."""
+"""How long before an agent's end time its drain begins. The drain takes at most a fifth of the agent's life."""
 MAX_CHECKPOINT_NOTICE_US = 600 * SECOND_US
-"""Takes the place of MAX_NOTICE_US while the host has checkpoints, which may be large, and must reach another host."""
+"""How long before an agent's end time its drain begins if the host has checkpoints, which may be large and must reach
+another host.
+"""
 MAX_CLOSING_US = 30 * SECOND_US
-"""Tasks are stopped this long before the end. Half of it is their grace period, and half is for saving results."""
+"""How long before an agent's end time its tasks are stopped. Half of it is their grace period, and half is for saving
+results.
+"""
 MAX_FRESH_US = 30 * SECOND_US
-"""A task has its host's whole life if it is launched this soon, and within the first fifth of that life."""
+"""The time after a host's start within which a launched task counts as having the host's whole life. The launch must
+also be within the first fifth of that life.
+"""
 END_TIME = "its end time is near"
+"""The reason for a departure at the agent's end time."""
 IDLE_DEADLINE_MS = 3_600_000
 """How long a task may run that was launched just as the idle agent asked to leave."""
 
 
 class Ending(NamedTuple):
-    """The times of a departure that cannot be put off."""
+    """The deadlines of an ephemeral agent's departure that cannot be put off."""
 
     reason: str
     drain_us: int
@@ -47,7 +55,9 @@ class Ending(NamedTuple):
 
     @property
     def closing_us(self) -> int:
-        """Even a short notice leaves the tasks a fifth of it, to act on their warning signals."""
+        """Return how long before the exit the tasks are stopped. Even a short notice leaves the tasks a fifth of it, to
+        act on their warning signals.
+        """
         return min(MAX_CLOSING_US, (self.exit_us - self.drain_us) * 4 // 5)
 
     @property
@@ -56,7 +66,7 @@ class Ending(NamedTuple):
 
 
 class Departure:
-    """Does nothing on a lasting host."""
+    """The agent's part that makes an ephemeral agent leave the cluster. It does nothing on a lasting host."""
 
     def __init__(
         self,
@@ -72,7 +82,7 @@ class Departure:
         self._checkpoints = checkpoints
         self._kills = kills
         self.ends_us = 0
-        """As in AgentInfo."""
+        """When the agent must have left, as in AgentInfo."""
         self.is_released = False
         """Whether the leader has removed this agent."""
         self._endings: dict[str, Ending] = {}
@@ -98,7 +108,9 @@ class Departure:
         ctx.set_timer(TIMER, SECOND_US)
 
     def _note_lifetime(self, ctx: Context, ending: Ending) -> None:
-        """All hosts of a pool last equally long. Of other hosts, the next one may last longer."""
+        """Record the lifetime of a pool's host. All hosts of a pool last equally long. Of other hosts, the next one may
+        last longer.
+        """
         for attribute in self._settings.attributes:
             if attribute.name == POOL_ATTRIBUTE:
                 fresh_us = min(MAX_FRESH_US, (ending.exit_us - ctx.now_us) // 5)
@@ -137,7 +149,9 @@ class Departure:
             self._give_up(ctx, f"it has had no master for {self._settings.orphan_timeout_ms / 1_000:g} s")
 
     def _drain_early_for_checkpoints(self, ctx: Context) -> None:
-        """Only the start of the drain moves. Its deadline stays, and so the other tasks have all their time."""
+        """Begin the drain earlier if the host has checkpoints. Only the start of the drain moves. Its deadline stays,
+        and so the other tasks have all their time.
+        """
         ending = self._endings.get(END_TIME)
         if ending is None or not self._checkpoint_drain_us <= ctx.now_us < ending.drain_us:
             return

@@ -30,7 +30,9 @@ from mesos_actor.protocol.ownership import SHUTDOWN
 from mesos_actor.protocol.senders import Sender
 
 TIMER = "host-stop"
+"""The timer that advances a host's orderly stop."""
 POLL_US = 50_000
+"""The interval at which a stopping agent checks its tasks."""
 SLACK_US = 15 * SECOND_US
 """How long the agent waits for its containers beyond their grace periods. Only a stuck launcher takes longer."""
 ACKNOWLEDGEMENTS_US = 3 * SECOND_US
@@ -38,7 +40,9 @@ ACKNOWLEDGEMENTS_US = 3 * SECOND_US
 
 
 class Shutdown:
-    """Does nothing until StopHost arrives, or the previous agent has left its mark."""
+    """The agent's part that stops its host's tasks in order. It does nothing until StopHost arrives, or the previous
+    agent has left its mark.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The commands that tell about the program itself: `help` and `version`."""
+"""The commands `help` and `version`, which describe the program itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What users of Docker, kubectl, Nomad and Mesos type, and the command that they need instead.
+"""Suggestions for users of Docker, kubectl, Nomad and Mesos: a table from what they type to the command that they need.
 
 A guess is answered, never run: the other program's command rarely means exactly what ours does. The table is consulted
 only after a command line was refused, so no entry can hide a real command.
@@ -14,7 +14,9 @@ ANY_NAME = "NAME"
 
 
 class Guess(NamedTuple):
-    """One of our commands, and the wrong ways to ask for it."""
+    """An entry in the table of suggestions: one of our commands, and the wrong command lines that people type
+    for it.
+    """
 
     purpose: str
     """What the command does. It completes the words "To …"."""
@@ -121,7 +123,9 @@ GUESSES = (
     Guess("list the reservations", "reservation list", "reservations"),
     Guess("list the roles with their weights and shares", "shares", "roles"),
 )
-"""A spelling that is in several entries is answered with all of them, in this order."""
+"""The table of suggestions for wrong command lines. A spelling that is in several entries is answered with all of them,
+in this order.
+"""
 
 
 def answer_guess(words: Sequence[str]) -> str:

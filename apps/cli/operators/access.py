@@ -33,6 +33,7 @@ DryRun = Annotated[bool, Option("--dry-run", help="Show the resulting table and 
 Force = Annotated[bool, Option("--force", help="Go on although members are dropped or jobs can start no more tasks.")]
 
 RULES = tuple(Column(field.upper(), field) for field in AccessRule.__struct_fields__)
+"""The columns of `access show`."""
 LINES = (
     Column("TIME", lambda row: local_time(row["time_us"])),
     Column("USER", "principal"),
@@ -40,8 +41,11 @@ LINES = (
     Column("ANSWER", lambda row: row["answer"].partition(":")[0] or "unknown"),
     Column("REQUEST", "order", prose=True),
 )
+"""The columns of `audit`."""
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
+"""The actions of `access check` whose subject is a job."""
 ACTIONS = ("role", "user", *OF_FRAMEWORK, *(right for right in RIGHTS if right not in OF_FRAMEWORK))
+"""All actions that `access check` can test."""
 
 
 def _table(cluster: Connection, needed_for: str = "") -> AccessTable:

@@ -58,6 +58,7 @@ MACHINES = (
     Column("AGENTS", "agents", optional=2),
     Column("ANSWERS", lambda row: [f"{name}:{answer}" for name, answer in row["answers"].items()]),
 )
+"""The columns of `maintenance list`."""
 
 
 def agents_of(cluster: Connection, host: str) -> list[HostRow]:

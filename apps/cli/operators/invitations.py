@@ -49,10 +49,15 @@ EndsIn = Annotated[float | None, seconds_option("With --ephemeral: finish leavin
 IdleExit = Annotated[float | None, seconds_option("With --ephemeral: leave after this long without a task.", 1)]
 
 UNIT = "mesos-actor-agent.service"
+"""The name of the agent's systemd unit."""
 UNIT_FILES = (Path("/etc/systemd/system", UNIT), Path("/lib/systemd/system", UNIT))
+"""The paths at which the agent's systemd unit may be installed."""
 UNIT_CONFIG = Path("/etc/mesos-actor/agent.toml")
+"""The configuration file of the agent's systemd unit."""
 CGROUP_MOUNT = "/sys/fs/cgroup"
+"""The mount point of the cgroup file system."""
 TASKS_CGROUP = f"{CGROUP_MOUNT}/system.slice/mesos-actor-tasks.service"
+"""The cgroup for the tasks of an agent that systemd runs."""
 AGENT_OPTIONS = "work-dir port bind advertise hostname resources attributes isolation cgroup-root disk-image config"
 """The options of `start` that `join` passes on. The others can be in the file of --config, or in variables."""
 

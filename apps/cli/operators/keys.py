@@ -33,8 +33,11 @@ from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq_sockets import Dialled
 
 PROBES_AT_ONCE = 100
+"""The most processes that are probed at once for the new key."""
 MAX_LISTED = 20
+"""The most processes that the error about a missing new key names."""
 SUFFIXES = {"user": ".pub", "agent": AGENT_SUFFIX}
+"""The suffix of the file under `authorized/` for each kind of key."""
 
 
 def _state(row: Mapping[str, Any]) -> str:
@@ -56,6 +59,7 @@ KEYS = (
     Column("STATE", _state),
     Column("INVITED BY", "invited_by", optional=1),
 )
+"""The columns of `keys list`."""
 
 
 @listing

@@ -23,7 +23,9 @@ from mesos_actor.runtime.progress import activity
 from mesos_actor.runtime.registry_client import MasterStatus, describe, leader_of, silent_leader_text
 
 SILENT_MS = 2_000
-"""A leader contacts followers many times a second. After this much silence a follower is cut off or has no leader."""
+"""The silence after which a follower counts as cut off or without a leader. A leader contacts followers many times a
+second.
+"""
 
 MASTERS = (
     Column("MASTER", lambda row: row["master"] + (" *" if row["leads"] else "")),
@@ -38,6 +40,7 @@ MASTERS = (
     Column("RELEASE", "version"),
     Column("DISK ID", lambda row: row.get("storage_id", "")[:8], optional=3),
 )
+"""The columns of `masters`."""
 
 
 @listing

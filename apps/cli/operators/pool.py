@@ -1,4 +1,4 @@
-"""Commands for hosts by demand: pool apply|list|show|remove, and demand."""
+"""Commands for autoscaled pools of hosts: pool apply|list|show|remove, and demand."""
 
 from __future__ import annotations
 
@@ -46,11 +46,13 @@ POOLS: Sequence[Column[PoolRow]] = [
     Column("HOST-HOURS", lambda row: Quantity(f"{row['host_hours']:,.2f}", row["host_hours"]), right=True),
     Column("STATE", _summarize),
 ]
+"""The columns of `pool list`."""
 HOSTS: Sequence[Column[PoolHostRow]] = [
     Column("HOST", "hostname"),
     Column("STATE", "state"),
     Column("AGE", lambda row: duration(time.time() - row["since_us"] / 1e6), right=True),
 ]
+"""The columns of the hosts in `pool show`."""
 DEMAND: Sequence[Column[DemandRow]] = [
     Column("ROLE", "role"),
     Column("TASKS", "tasks", right=True),
@@ -59,6 +61,7 @@ DEMAND: Sequence[Column[DemandRow]] = [
     Column("TIME LIMIT", lambda row: exact_text(row["time_limit_ms"]) if row["time_limit_ms"] else "", right=True),
     Column("CONSTRAINTS", lambda row: " ".join(row["constraints"])),
 ]
+"""The columns of `demand`."""
 
 
 @listing

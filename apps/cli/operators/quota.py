@@ -34,6 +34,7 @@ QUOTAS: Sequence[Column[QuotaRow]] = [
     Column("EACH USER", lambda row: format_amounts(row["user_limits"])),
     Column("OFFERED", lambda row: format_amounts(row["offered"]), optional=4),
 ]
+"""The columns of `quota list`."""
 
 
 @listing

@@ -31,6 +31,7 @@ from mesos_actor.runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIREC
 from mesos_actor.transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
 
 WORK_DIR_MODE = 0o711
+"""The permissions of a work directory that `registry import` creates."""
 
 Stale = Annotated[
     bool, Option("--stale", help="Read from any master, even if no master leads. The data may be out of date.")
@@ -40,6 +41,7 @@ MEMBERS = (
     Column("DISK ID", lambda row: row["storage_id"][:8]),
     Column("SINCE", lambda row: age(row.get("since_us", 0)), right=True),
 )
+"""The columns of the masters in `registry show`."""
 AGENTS = (
     Column("AGENT", "agent_id"),
     Column("HOST", lambda row: row["info"]["hostname"]),
@@ -47,6 +49,7 @@ AGENTS = (
     Column("STATE", lambda row: row.get("state", "admitted")),
     Column("SINCE", lambda row: age(row.get("since_us", 0)), right=True),
 )
+"""The columns of the agents in `registry show`."""
 FRAMEWORKS = (
     Column("FRAMEWORK", "framework_id"),
     Column("NAME", lambda row: row["info"]["name"]),
@@ -54,24 +57,29 @@ FRAMEWORKS = (
     Column("LEFT", lambda row: _left(row), right=True),
     Column("OUTCOME", "outcome", prose=True),
 )
+"""The columns of the frameworks in `registry show`."""
 ACCOUNTS = (
     Column("PRINCIPAL", "principal"),
     Column("FRAMEWORKS", "frameworks", right=True),
     Column("REMOVED", "removed", right=True),
     Column("BYTES", "bytes", right=True),
 )
+"""The columns of the registry space that each principal uses."""
 WEIGHTS = (Column("ROLE", "role"), Column("WEIGHT", lambda row: f"{row['weight_milli'] / 1000:g}", right=True))
+"""The columns of the roles' weights in `registry show`."""
 QUOTAS = (
     Column("ROLE", "role"),
     Column("GUARANTEE", lambda row: ";".join(f"{k}:{amount_text(k, v)}" for k, v in row.get("guarantees", {}).items())),
     Column("LIMIT", lambda row: ";".join(f"{k}:{amount_text(k, v)}" for k, v in row.get("limits", {}).items())),
 )
+"""The columns of the quotas in `registry show`."""
 TABLES = (
     ("MemberRecord", "masters", MEMBERS),
     ("AgentRecord", "agents", AGENTS),
     ("FrameworkRecord", "frameworks", FRAMEWORKS),
     ("WeightRecord", "weights", WEIGHTS),
 )
+"""The main tables of `registry show`, each with its record class, its name and its columns."""
 UNCOUNTED_TABLES = (
     ("KeyRecord", "keys", (Column("KEY", "key_id"), Column("USER", "user"), Column("HOST", "hostname"))),
     (

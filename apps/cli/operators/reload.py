@@ -1,4 +1,4 @@
-"""The `reload` command."""
+"""The `reload` command, which makes masters and agents read their configuration files again."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ COLUMNS = (
     Column("SETTING", "setting"),
     Column("CHANGE", lambda row: _change(row), prose=True),
 )
+"""The columns of `reload`."""
 
 
 def reload(

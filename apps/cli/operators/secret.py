@@ -31,6 +31,7 @@ SECRETS = (
     Column("SET AT", lambda row: local_time(row["since_us"])),
     Column("KEY", "key", optional=1),
 )
+"""The columns of `secret list`."""
 
 
 def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUSTER) -> None:

@@ -17,7 +17,9 @@ from mesos_actor.apps.terminal.signatures import keyword, set_parameters
 from mesos_actor.runtime.progress import activity
 
 SWITCH = "switch"
+"""The marker in START_OPTIONS for an option without a value."""
 NUMBER = "number"
+"""The marker in START_OPTIONS for an option that takes an integer."""
 START_OPTIONS = {
     "masters": ("HOST:PORT[,…]", "The cluster's masters. Default: a cluster of this host alone."),
     "as": (
@@ -246,6 +248,7 @@ AFTER_STOP = {
     "agent": "other hosts keep running, and take over its jobs",
     "master": "other hosts keep running; new tasks start only while a majority of the masters runs",
 }
+"""The line that `stop` prints at its end, for each role of the stopped process."""
 
 
 def init(

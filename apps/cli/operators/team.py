@@ -30,6 +30,7 @@ from mesos_actor.runtime.connection import Connection
 
 Member = Annotated[str, Argument(metavar="USER", help="The person's name in the cluster.")]
 INVITATION_S = 86_400
+"""How long the invitation of a new team member is valid."""
 
 
 def show(cluster: Connection = CLUSTER) -> None:

@@ -37,6 +37,7 @@ TIME_LIMITS = (
     Column("MAX", lambda row: _format_limit(row["max_ms"]), right=True),
     Column("IDLE", lambda row: _format_limit(row["idle_ms"]), right=True),
 )
+"""The columns of `time-limit list`."""
 
 
 @listing

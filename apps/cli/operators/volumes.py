@@ -38,7 +38,7 @@ Labels = Annotated[list[str] | None, Option("--label", metavar="KEY=VALUE", help
 
 
 def _amount(field: str) -> Callable[[Row], str]:
-    """Scalars get their unit; ranges and sets are text already."""
+    """Return a function that formats a resource's amount. Scalars get their unit; ranges and sets are text already."""
     return lambda row: row[field] if isinstance(row[field], str) else amount(row["name"], row[field])
 
 
@@ -53,6 +53,7 @@ RESERVATIONS = (
     Column("VOLUME", "volume_id", optional=1),
     Column("LABELS", lambda row: [f"{key}={value}" for key, value in row["labels"].items()], optional=2),
 )
+"""The columns of the list of reservations."""
 VOLUMES = (
     Column("VOLUME", "volume_id"),
     *_WHERE,
@@ -62,6 +63,7 @@ VOLUMES = (
     Column("STATE", "state"),
     Column("USED BY", lambda row: [user["task_id"] for user in row["used_by"]]),
 )
+"""The columns of `volume list`."""
 
 
 def _query(cluster: Connection, what: str, host: str = "", **match: str) -> list[Row]:

@@ -54,10 +54,11 @@ EXPORTED_COLUMNS: Columns = {
     "start_s": float,
     "end_s": float,
 }
+"""The name and type of each column that `what-if --export` writes."""
 
 
 class Policy:
-    """What the operator of the simulated cluster requests before the first job arrives."""
+    """The policy that `what-if` sets in the simulated cluster, as an operator would, before the first job arrives."""
 
     def __init__(self) -> None:
         self.quotas: dict[str, Quota] = {}
@@ -317,7 +318,7 @@ def _parse_time_limits(option: str, texts: Repeated, workload: Workload) -> dict
 
 
 def _check_output(option: str, path: Path | None, suffix: str, log: Path | None) -> None:
-    """A replay can take minutes, so find the usual mistakes before it."""
+    """Check the path of an output file. A replay can take minutes, so the usual mistakes must be found before it."""
     if path is None:
         return
     if path.suffix != suffix or not path.parent.is_dir():

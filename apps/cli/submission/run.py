@@ -61,20 +61,23 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import LocatedTask
 
 SAME_SIGTERM_S = 1.0
-"""A second SIGTERM within this time is not the user's wish to leave at once. One that is sent to all processes of a
-task or a service arrives twice at a worker of the resident: directly, and through its front."""
+"""The time within which a second SIGTERM counts as the same request, and not as a wish to leave at once. One that is
+sent to all processes of a task or a service arrives twice at a worker of the resident: directly, and through its front.
+"""
 NO_MASTER = "no-master"
 """Timer that aborts the run if no master registers the framework."""
 NOTHING_FITS = "nothing-fits"
+"""The timer for the hint that nothing has launched."""
 NOTHING_FITS_S = 3.0
-"""If nothing has launched after this time, print a hint on how to find the cause."""
+"""The time without a launch after which `run` prints a hint on how to find the cause."""
 QUEUE = "queue"
+"""The name of the timer and of the query for the job's place in the queue."""
 QUEUE_AGAIN_S = 30.0
-"""The timer and the query for the place in the queue, and their interval."""
+"""The interval of the queries for the job's place in the queue."""
 LITTLE_MEM_MIB = 32
-"""If a task that cannot start would fit with this much, its memory is the obstacle."""
+"""The memory with which `run` tests whether memory is what keeps a task from starting."""
 MAX_NAMED = 3
-"""Tasks named in one line."""
+"""The most tasks that one line names."""
 MAX_RANGES = 50
 """Maximum index ranges in the hint on how to run the remaining instances."""
 PROGRESS_S = 1.0
@@ -82,10 +85,11 @@ PROGRESS_S = 1.0
 SHOW = "show"
 """The timer that shows the progress bars of several tasks."""
 FLUSH = "flush"
+"""The timer that writes to a full pipe again."""
 FLUSH_S = 0.005
-"""The timer that writes to a full pipe again, and the time that other events get before it."""
+"""The time that other events get before a full pipe is written to again."""
 LAST_WORDS_S = 5.0
-"""For so long after an interrupted task has ended, its output is still shown."""
+"""How long an interrupted task's output is still shown after the task has ended."""
 
 
 def _tell(text: str) -> None:
@@ -126,7 +130,9 @@ class _SavedFile:
 
 
 class Foreground(InstanceScheduler):
-    """Shows the instances' output or saves it to files, and reports their progress to the user."""
+    """The scheduler of `mesos-actor run`, which shows the instances' output or saves it to files, and reports their
+    progress.
+    """
 
     times_first_contact = True
 
@@ -240,7 +246,9 @@ class Foreground(InstanceScheduler):
             self._tell_place(json.loads(result.rows[0]))
 
     def _tell_place(self, row: QueueRow) -> None:
-        """The progress line follows every change. A log gets a line only for a new reason."""
+        """Report the job's place in the queue. The progress line follows every change. A log gets a line only for a new
+        reason.
+        """
         from mesos_actor.apps.cli.views.queue_view import queue_text
 
         self._activity.text = queue_text(row, self.now_s)
@@ -390,7 +398,9 @@ class Foreground(InstanceScheduler):
             self.abort = "cancelled: interrupted"
 
     def _leave_unwanted_output(self) -> None:
-        """An interrupted task may be a gigabyte ahead, which takes an hour on a narrow link."""
+        """Stop reading output that nobody wants. An interrupted task may be a gigabyte ahead, which takes an hour on a
+        narrow link.
+        """
         is_saved = any(name not in ("", DISCARD) for name in (self.task_spec.stdout, self.task_spec.stderr))
         if not self.interrupted or self.state.running or is_saved or self._is_done():
             return
@@ -501,7 +511,7 @@ class Foreground(InstanceScheduler):
 
 
 class Interactive(Foreground):
-    """Runs one task whose terminal is connected to ours."""
+    """The scheduler of `run -it`, which runs one task whose terminal is connected to ours."""
 
     def __init__(self, spec: BatchSpec, cluster: Connection) -> None:
         super().__init__(spec, cluster.timeout_s)

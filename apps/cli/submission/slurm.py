@@ -1,4 +1,4 @@
-"""`mesos-actor slurm install`."""
+"""The command `mesos-actor slurm install`, which installs our versions of Slurm's commands."""
 
 from __future__ import annotations
 

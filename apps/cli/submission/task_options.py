@@ -19,7 +19,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import plain_name
 
 ITEMS = ":::"
-"""Each word after this separator is an item, as in GNU parallel."""
+"""The separator on a command line after which each word is an item, as in GNU parallel."""
 
 _SETTING = re.compile(
     r"""\{\s*("|\}|$)  # JSON
@@ -81,7 +81,7 @@ def _lines(raw: bytes) -> list[str]:
 
 
 FROM_INPUT = "-"
-"""Given instead of a command: read one command per line from standard input."""
+"""The word that, in place of a command, means: read one command per line from standard input."""
 
 _SINGULARS = {"limits": "limit", "constraints": "constraint"}
 CHANGEABLE = {_SINGULARS.get(key, key): key for key in CHANGEABLE_KEYS}

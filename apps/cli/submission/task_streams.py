@@ -35,11 +35,13 @@ FOREGROUND_S = 0.5
 """Interval at which a background job checks whether it may read its terminal."""
 
 _NOTHING = os.makedev(1, 3)
-"""/dev/null."""
+"""The device number of /dev/null."""
 
 
 class TaskInput:
-    """Reads standard input. If it is closed or /dev/null, `here` is False and tasks get an empty input."""
+    """The reader of our standard input for the tasks of `run`. If it is closed or /dev/null, `here` is False and tasks
+    get an empty input.
+    """
 
     def __init__(self, descriptor: int = 0) -> None:
         self._descriptor = descriptor
@@ -105,7 +107,7 @@ class TaskInput:
 
 
 MAX_LINE_BYTES = 64 << 10
-"""A longer line is shown in pieces, each as a line."""
+"""The longest line of a task's output; a longer one is shown in pieces, each as a line."""
 SHOW_AGAIN_S = 1.0
 """Minimum interval between updates of one progress bar."""
 

@@ -18,10 +18,13 @@ from mesos_actor.runtime.agent_client import read_task
 from mesos_actor.runtime.connection import Connection
 
 ATTACH_AGAIN_S = 1.0
+"""The pause before a lost attachment to the task's terminal is tried again."""
 
 
 class TaskTerminal:
-    """The terminal of one attempt, whose output goes to `write`. Use it on the running asyncio loop."""
+    """The connection between our terminal and that of one attempt of a task, whose output goes to `write`. Use it on
+    the running asyncio loop.
+    """
 
     def __init__(self, write: Callable[[bytes], None]) -> None:
         self._write = write

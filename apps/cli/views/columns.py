@@ -131,6 +131,7 @@ AGENTS: Sequence[Column[HostRow]] = [
     Column("RESOURCES", lambda host: amounts(host["resources"]), optional=WIDE),
     Column("CONDITIONS", _conditions, prose=True),
 ]
+"""The columns of `hosts`."""
 FRAMEWORKS: Sequence[Column[JobRow]] = [
     Column("FRAMEWORK", lambda job: job["framework_id"], optional=3),
     Column("NAME", lambda job: job["name"]),
@@ -145,6 +146,7 @@ FRAMEWORKS: Sequence[Column[JobRow]] = [
     *resource_columns(lambda job: job.get("used")),
     Column("OUTCOME", lambda job: job.get("outcome"), prose=True),
 ]
+"""The columns of `frameworks`."""
 TASKS: Sequence[Column[TaskRow]] = [
     Column("TASK", lambda task: task["task_id"]),
     Column("JOB", lambda task: id_number(task["framework_id"]), right=True, optional=1),
@@ -160,6 +162,7 @@ TASKS: Sequence[Column[TaskRow]] = [
     Column("JOB ID", lambda task: task["framework_id"], optional=WIDE),
     Column("REASON", task_reason, prose=True),
 ]
+"""The columns of `tasks`."""
 OFFERS: Sequence[Column[OfferRow]] = [
     Column("OFFER", lambda offer: offer["offer_id"], optional=3),
     Column("FRAMEWORK", lambda offer: offer["framework_id"]),
@@ -168,6 +171,7 @@ OFFERS: Sequence[Column[OfferRow]] = [
     *resource_columns(lambda offer: offer["resources"]),
     Column("RESOURCES", lambda offer: amounts(offer["resources"]), optional=WIDE),
 ]
+"""The columns of `offers`."""
 REFUSALS: Sequence[Column[HostRefusal]] = [
     Column("HOST", lambda row: row["hostname"]),
     Column("AGENT", lambda row: row["agent_id"], optional=WIDE),
@@ -175,3 +179,4 @@ REFUSALS: Sequence[Column[HostRefusal]] = [
     Column("REASON", lambda row: row["reason"]),
     Column("TEXT", lambda row: row["text"] + (f". To fix: {row['advice']}" if "advice" in row else ""), prose=True),
 ]
+"""The columns in which `why` lists what keeps a job from each host."""

@@ -1,4 +1,4 @@
-"""Curves in a terminal: the sparklines of `show`, and what `why` says about tasks that do nothing."""
+"""Tasks' usage over time in a terminal: the sparklines of `show`, and the lines of `why` about idle tasks."""
 
 from __future__ import annotations
 
@@ -18,10 +18,13 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 COLUMNS = 30
+"""The width of a sparkline, in characters."""
 MIN_QUIET_MS = 60_000
+"""How long a task must have done nothing to be reported as quiet."""
 MAX_CHECKED = 200
+"""The most tasks whose curves `why` reads, oldest first."""
 MAX_NAMED = 3
-"""`why` reads the curves of so many tasks, oldest first, and names so many."""
+"""The most quiet tasks that `why` names."""
 
 
 def curve_lines(task: TaskRow, curve: Curve, style: Style) -> list[str]:

@@ -1,4 +1,6 @@
-"""What `mesos-actor jobs` and `show` print: it joins the leader's rows with the history and the hosts' measurements."""
+"""The output of `mesos-actor jobs` and `show`, which joins the leader's rows with the history and the hosts'
+measurements.
+"""
 
 from __future__ import annotations
 
@@ -48,8 +50,9 @@ if TYPE_CHECKING:
 
 
 MAX_TASKS = 10
+"""The most tasks of a job that `show` lists."""
 MAX_SANDBOXES = 1_000
-"""`show` lists so many tasks of a job, and asks after the files of so many of the last ones."""
+"""The most tasks, newest first, whose files `show` checks."""
 
 
 def _progress(job: ListedJob) -> str:
@@ -108,6 +111,7 @@ JOBS: Sequence[Column[ListedJob]] = [
     Column("JOB ID", lambda job: job["framework_id"], optional=WIDE),
     Column("CAUSE", _cause, prose=True),
 ]
+"""The columns of `jobs`."""
 
 
 def _memory_bytes(task: TaskRow) -> int:
@@ -124,6 +128,7 @@ TASKS: Sequence[Column[TaskRow]] = [
     Column("PEAK MEM", lambda task: size(task.get("memory_peak_bytes") or None), right=True, optional=1),
     Column("REASON", task_reason, prose=True),
 ]
+"""The columns of the tasks that `show` lists."""
 
 
 async def with_history(client: Client, jobs: Sequence[JobRow], *, sums_live_jobs: bool = True) -> list[ListedJob]:
@@ -198,7 +203,7 @@ async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobRep
 
 
 async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Sequence[TaskRow] = ()) -> Description:
-    """Of the `older` tasks, only the files count."""
+    """Describe a job with its tasks. Of the `older` tasks, only the files count."""
     from mesos_actor.features.curves.shell.reading import choose_drawn, read_curves
     from mesos_actor.features.job_client.shell.kept_files import describe_files
 
@@ -214,7 +219,9 @@ async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Se
 
 
 async def _add_last_crash(client: Client, description: Description) -> None:
-    """The instance that has crashed shows a leak best, but its replacement has taken its place among the tasks."""
+    """Add the last crashed instance to the description. The instance that has crashed shows a leak best, but its
+    replacement has taken its place among the tasks.
+    """
     from mesos_actor.features.curves.shell.reading import read_curves
 
     match = {"framework_id": description["job"]["framework_id"], "state": "FAILED"}

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.queue import QueueRow, ShareRow
 
 MAX_NAMED_HOSTS = 3
+"""The most hosts that the text about an expected start names."""
 
 
 def queue_text(row: QueueRow, now_s: float) -> str:
@@ -57,3 +58,4 @@ SHARES: Sequence[Column[ShareRow]] = [
     Column("WAITING", lambda row: row["waiting"], right=True, optional=1),
     *resource_columns(lambda row: row["held"], rank=1),
 ]
+"""The columns of `shares`."""

@@ -9,11 +9,13 @@ from mesos_actor.apps.daemon.reload import shown_value
 from mesos_actor.apps.daemon.start_config import KINDS, ProcessRole, StartConfig
 
 SETTINGS = (Column("SETTING", "name"), Column("FROM", "source"), Column("VALUE", "value", prose=True))
+"""The columns of the settings that `start --check` prints."""
 FINDINGS = (Column("CHECK", "subject"), Column("RESULT", "result"), Column("TEXT", "text", prose=True))
+"""The columns of the findings that `start --check` prints."""
 
 
 def _kind_of(source: str) -> str:
-    """One word, so that the values fit beside their names in 80 columns."""
+    """Return a setting's source in one word, so that the values fit beside their names in 80 columns."""
     if source.startswith("/"):
         return "file"
     return "option" if source.startswith("option ") else "variable"

@@ -48,6 +48,7 @@ WITHOUT_CGROUPS = (
     "no limit on cpus, memory, processes or volumes, a disk limit only for images, and no filter of devices or ports"
 )
 BAR_LENGTH = 20
+"""The characters of a resource's bar in `status`."""
 MAX_MISSING = 5
 """Maximum disconnected schedulers that `status` lists."""
 

@@ -42,7 +42,9 @@ def _limit(row: JsonObject) -> str:
 
 
 def _gpus(row: JsonObject) -> str:
-    """`1.50/2`: of two GPUs, one and a half compute. The use is `?` if it cannot be measured."""
+    """Format a row's GPU use. `1.50/2`: of two GPUs, one and a half compute. The use is `?` if it cannot be
+    measured.
+    """
     count = row.get("gpus")
     if not count:
         return ""
@@ -67,11 +69,11 @@ COLUMNS = (
     Column("JOB NAME", "framework_name", optional=1),
     Column("HOST", "hostname"),
 )
-"""Only agents with cgroups fill MEM LIMIT, PEAK MEM and THROTTLED."""
+"""The columns of `top`. Only agents with cgroups fill MEM LIMIT, PEAK MEM and THROTTLED."""
 
 
 class Sample(NamedTuple):
-    """The usage of all containers, busiest first, and a notice of what is missing."""
+    """One sample of `top`: the usage of all containers, busiest first, and a notice of what is missing."""
 
     rows: Sequence[JsonObject] = ()
     taken: str = ""

@@ -1,4 +1,4 @@
-"""What `what-if` prints for people."""
+"""The report that `what-if` prints: a headline, charts, and tables of waits."""
 
 from __future__ import annotations
 
@@ -12,10 +12,13 @@ from mesos_actor.simulation.what_if.replay import JobOutcome
 from mesos_actor.simulation.what_if.report import GroupWaits, ReplayReport, Waits
 
 SHOWN_GROUPS = 10
+"""The most rows in a table of waits."""
 CHART_COLUMNS = 64
+"""The width of a chart, in characters."""
 CHART_ROWS = 4
+"""The height of a chart, in lines."""
 LEVELS = " .:#"
-"""A cell of a chart, from empty to full."""
+"""The characters for a cell of a chart, from empty to full."""
 
 
 def headline(report: ReplayReport) -> str:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 MAX_TEXTS = 3
-"""The different texts that are shown for one kind of reason."""
+"""The most different texts that are shown for one kind of reason."""
 
 
 def print_answer(

@@ -18,6 +18,6 @@ A feature is pure, like `actors/`, except for its `shell/`. It may import the fe
     pmi           makes an MPI world of a gang or a step
     slurm         `sbatch`, `srun` and Slurm's other commands
 
-`extensions.py` lists what features add to a master, and `job_extensions.py` what they add to jobs.
+`extensions.py`, `agent_extensions.py` and `job_extensions.py` list what features add to a master, an agent and jobs.
 A feature's messages are in `protocol/messages/`, its commands in `apps/cli/`, its invariants in `simulation/checks/`.
 """

@@ -21,11 +21,8 @@ from mesos_actor.apps.daemon.agent_keys import KeysPort
 from mesos_actor.apps.daemon.default_directory import shared_state_dir
 from mesos_actor.apps.daemon.executor_keys import ExecutorKeys, KeyTrackingContainerizer
 from mesos_actor.apps.daemon.start_config import StartConfig
-from mesos_actor.features.curves.sampler import CurveSampler
-from mesos_actor.features.history.accountant import Accountant
-from mesos_actor.features.results.saver import Saver
+from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
 from mesos_actor.features.results.shell.download import WorkdirsPort
-from mesos_actor.features.results.workdirs import WorkdirRelay
 from mesos_actor.features.slurm.shell.nodes.plain import plan_shortcut, plan_stand_in
 from mesos_actor.features.slurm.shell.nodes.session import wrap_session
 from mesos_actor.isolation.checks.factory import checks_port
@@ -225,7 +222,7 @@ class AgentAssembly:
             self.actor = (
                 http.agent(settings, self._transport().node, masters)
                 if http
-                else Agent(settings, (Accountant, CurveSampler, Saver, WorkdirRelay), masters)
+                else Agent(settings, AGENT_EXTENSIONS, masters)
             )
             if masters is not None:
                 self._transport().routes.masters = masters

@@ -13,18 +13,15 @@ from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.apps.daemon.listener import LOOPBACK
 from mesos_actor.apps.daemon.process_metrics import of_agent
 from mesos_actor.apps.daemon.start_config import StartConfig
-from mesos_actor.features.curves.sampler import CurveSampler
+from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
 from mesos_actor.features.gateway.shell.agent_server import AgentServer, ExecutorCredentials, KeysOf, executor_token
 from mesos_actor.features.gateway.shell.credentials import Credentials
 from mesos_actor.features.gateway.shell.fair_queue import FairQueue
 from mesos_actor.features.gateway.shell.host import HostLoadPort
 from mesos_actor.features.gateway.shell.socket_holders import SocketHolders
 from mesos_actor.features.gateway.shell.tls import Tls
-from mesos_actor.features.history.accountant import Accountant
 from mesos_actor.features.mesos_api.http_agent import AgentApis
 from mesos_actor.features.mesos_api.shell.libprocess_port import LibprocessPort
-from mesos_actor.features.results.saver import Saver
-from mesos_actor.features.results.workdirs import WorkdirRelay
 from mesos_actor.isolation.launcher.wire import LOCK_NAME
 from mesos_actor.isolation.network.isolator import routed_address
 from mesos_actor.isolation.sandbox_browser import SandboxBrowser
@@ -102,7 +99,7 @@ class AgentHttp:
         self._server.disconnect_clients()
         self._agent = Agent(
             replace(settings, http_endpoint=self.endpoint),
-            (Accountant, CurveSampler, Saver, WorkdirRelay, partial(AgentApis, str(self._work_dir))),
+            (*AGENT_EXTENSIONS, partial(AgentApis, str(self._work_dir))),
             masters,
         )
         return self._agent

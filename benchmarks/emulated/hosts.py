@@ -22,9 +22,8 @@ from benchmarks.emulated.links import LightTransport
 from benchmarks.emulated.machine import PORTS, MachinePort
 from mesos_actor.actors.agent import Agent
 from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.features.history.accountant import Accountant
-from mesos_actor.features.results.saver import Saver
-from mesos_actor.features.results.workdirs import WorkdirRelay
+from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
+from mesos_actor.features.curves.sampler import CurveSampler
 from mesos_actor.protocol.ids import Node, node_of
 from mesos_actor.protocol.messages.access import Join
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -82,7 +81,8 @@ async def start_host(number: int, token: Token, invited: Client, ledger: TextIO)
     for name in PORTS:
         runtime.add_port(name, MachinePort(ledger))
 
-    agent = Agent(settings, (Accountant, Saver, WorkdirRelay))
+    # Usage curves cost the masters nothing, but thousands of samplers would take all the CPU of the emulation.
+    agent = Agent(settings, [extension for extension in AGENT_EXTENSIONS if extension is not CurveSampler])
     runtime.spawn("agent", lambda: agent, durable=True)
     await runtime.start()
     return agent

@@ -12,10 +12,9 @@ from mesos_actor.actors.agent import Agent
 from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.actors.executor import Executor, ExecutorActor
 from mesos_actor.actors.settings import AgentSettings
+from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
 from mesos_actor.features.history.accountant import Accountant
 from mesos_actor.features.mesos_api.http_agent import AgentApis
-from mesos_actor.features.results.saver import Saver
-from mesos_actor.features.results.workdirs import WorkdirRelay
 from mesos_actor.isolation.checks.port import ChecksPort
 from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.protocol import environment
@@ -193,7 +192,7 @@ class SimAgent:
         self.http_executors: dict[ContainerId, HttpExecutor] = {}
         self.executor_principals: dict[str, tuple[str, str]] = {}
         """Principal -> (framework, executor), for every executor that was started on the machine."""
-        extensions: list[Callable[[Agent], object]] = [Accountant, Saver, WorkdirRelay]
+        extensions: list[Callable[[Agent], object]] = list(AGENT_EXTENSIONS)
         if settings.http_endpoint:
             self.host.add_port("http", FakeHttp)
             self.host.add_port("host", FakeHostLoad)

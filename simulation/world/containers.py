@@ -20,6 +20,7 @@ from mesos_actor.isolation.pipeline.leases import Leases
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (
+    AddSamples,
     CollectGarbage,
     ContainerExited,
     ContainerFailed,
@@ -635,6 +636,8 @@ class FakeSandbox(BasePort):
         elif isinstance(message, FindRemovals) and principal == LOCAL:
             removals = filter(None, map(self._survivors.removals.get, message.containers))
             self._outlet.send(sender, RemovalsFound(message.operation_id, tuple(removals)))
+        elif isinstance(message, AddSamples) and principal == LOCAL:
+            pass  # the message has no answer, and a simulated sandbox keeps no usage curve
         else:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
 

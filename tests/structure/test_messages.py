@@ -15,14 +15,12 @@ from mesos_actor.actors.composition import marked
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.framework_parts import driver
 from mesos_actor.actors.master_parts.leader_term import PARTS
+from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
-from mesos_actor.features.history.accountant import Accountant
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.runner import SchedulerRunner
 from mesos_actor.features.mesos_api import gateway, http_agent
 from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
-from mesos_actor.features.results.saver import Saver
-from mesos_actor.features.results.workdirs import WorkdirRelay
 from mesos_actor.features.slurm.mailer import Mailer
 from mesos_actor.protocol.access import REQUEST_RIGHTS
 from mesos_actor.protocol.messages import MESSAGES, RECORDS
@@ -60,7 +58,7 @@ def test_it_is_declared_who_may_send_each_message() -> None:
     framework = driver.FrameworkActor(Framework(), SETTINGS.masters)
     handlers = [*agent.Agent(SETTINGS)._parts.messages.values(), *framework._parts.messages.values()]
     composed = [type(handler.__self__) for _, handler in handlers if isinstance(handler, MethodType)]
-    agent_parts = (*http_agent.PARTS, Accountant, Saver, WorkdirRelay)
+    agent_parts = (*http_agent.PARTS, *AGENT_EXTENSIONS)
     framework_parts = (driver.FrameworkActor, executor.ExecutorActor, SchedulerRunner, HostedScheduler)
     gateway_parts = (gateway.MasterGateway, *gateway.PARTS, HttpFramework)
 

@@ -32,7 +32,7 @@ SECTIONS = {
         "why": CommandEntry("show.why", "Explain the state of a task, a job or a host."),
         "wait": CommandEntry("wait.wait", "Wait until jobs have ended."),
         "cancel": CommandEntry("work.cancel", "End jobs, with their tasks."),
-        "service": CommandEntry("services.service", "Keep instances of a task running, and update them one by one."),
+        "service": CommandEntry("services.service", "Keep instances running, and update them one by one."),
         "cron": CommandEntry("cron.cron", "Run a batch on a schedule."),
         "actors": CommandEntry("actors.actors", "List and stop the actors that Python programs have spawned."),
         "slurm": CommandEntry("submission.slurm.slurm", "Install sbatch, srun, squeue and Slurm's other commands."),

@@ -1,4 +1,6 @@
-"""What the fixtures `sim` and `cluster` have in common. `tests/simulation/test_any_cluster.py` holds both to it."""
+"""The interfaces that the pytest fixtures `sim` (a simulated cluster) and `cluster` (a real one) both implement.
+`tests/simulation/test_any_cluster.py` tests both against these interfaces.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +18,19 @@ class AnyMember(Protocol):
 
     @property
     def name(self) -> str:
-        """Such as `agent0` or `framework0`. An agent's name is also the `hostname` in its offers."""
+        """The member's name, such as `agent0` or `framework0`. An agent's name is also the `hostname` in its offers."""
         ...
 
     @property
     def up(self) -> bool:
-        """Whether it runs."""
+        """Whether the member's process is running."""
         ...
 
     def crash(self) -> None:
-        """End it without warning. Its disk survives, and so do an agent's tasks."""
+        """Kill the member's process without warning. Its disk survives, and so do an agent's tasks."""
 
     def start(self) -> object:
-        """Start it again with what it has stored. Does nothing while it runs."""
+        """Restart the member with its stored state. Does nothing while the member runs."""
 
 
 class AnyScheduler(AnyMember, Protocol[F_co]):
@@ -36,12 +38,12 @@ class AnyScheduler(AnyMember, Protocol[F_co]):
 
     @property
     def framework(self) -> F_co:
-        """The newest object."""
+        """The scheduler object of the latest start."""
         ...
 
     @property
     def ended(self) -> bool:
-        """Whether it has stopped by itself, or failed. A crash is neither."""
+        """Whether the scheduler has stopped by itself, or failed. A crash is neither."""
         ...
 
 
@@ -81,4 +83,4 @@ class AnyCluster(Protocol):
         """Let `for_s` seconds pass."""
 
     def check(self) -> None:
-        """Raise what has gone wrong unnoticed: a scheduler's error, or in the simulator a broken invariant."""
+        """Raise any error that has gone unnoticed: a scheduler's error, or in the simulator a broken invariant."""

@@ -43,7 +43,9 @@ from mesos_actor.simulation.world.plan import Plan
 from mesos_actor.simulation.world.world import NEEDS_TRACE, World
 
 ALONE_US = 5_000
-"""Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
+"""The time that a single master with a healthy disk needs to create its registry and become leader. Agents start after
+it.
+"""
 INVARIANTS: tuple[type[ClusterInvariant], ...] = tuple(
     kind
     for module in (

@@ -14,12 +14,15 @@ from typing import Literal, NamedTuple
 import msgspec
 
 NEVER_US = 1 << 62
+"""The end time that stands in for a call whose outcome is unknown."""
 MAX_STEPS = 200_000
 """Maximum states searched, in addition to one per call, before raising TooHard."""
 
 
 class Call(msgspec.Struct, frozen=True):
-    """One read or write. `ended_us` is None if its outcome is unknown. Calls that definitely failed are omitted."""
+    """One read or write of a register, in a history that is checked for linearizability. `ended_us` is None if its
+    outcome is unknown. Calls that definitely failed are omitted.
+    """
 
     kind: Literal["write", "read"]
     value: int
@@ -34,7 +37,7 @@ class Call(msgspec.Struct, frozen=True):
 
 
 class TooHard(Exception):
-    """The search reached its limit without a result."""
+    """The error for a linearizability check that has reached its limit of steps without a result."""
 
 
 def contradiction(history: Iterable[Call], initial: int = 0, max_steps: int = MAX_STEPS) -> str:

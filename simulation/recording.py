@@ -19,7 +19,9 @@ from mesos_actor.simulation.world.plan import Plan
 MAX_KEPT = 4
 """Number of a test's latest clusters that are kept for inspection after a failure."""
 _LAUNCHED = (TaskState.STARTING, TaskState.RUNNING, TaskState.FINISHED, TaskState.FAILED)
-"""A scheduler may hear the other states also of a task that no host has got."""
+"""The task states that show that a host has received the task. A scheduler may hear the other states also of a task
+that no host has got.
+"""
 
 
 class Recording:
@@ -36,7 +38,7 @@ class Recording:
         self._faults = faults
         self._work = work
         self.sims: deque[SimCluster] = deque(maxlen=MAX_KEPT)
-        """The clusters it made, newest last."""
+        """The clusters that the test has made, newest last."""
         self.work: tuple[AnyStep, ...] = ()
         """What `workloads()` drew last."""
         self.example_seeds: set[tuple[int, ...]] = set()

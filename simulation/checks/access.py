@@ -1,5 +1,6 @@
-"""Invariants of the access table, the audit log and ownership. They read the rules themselves, and do not ask
-`Access`."""
+"""Invariants of the access table, the audit log and ownership. They interpret the rules themselves, without calling
+`Access`.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +60,7 @@ from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.simulation.world.trace import Event
 
 MIN_SEARCHED_BYTES = 8
-"""A shorter secret may occur in other data by chance."""
+"""The length of the shortest secret that is searched for in other data. A shorter one may occur there by chance."""
 REQUESTED = (
     DropPool,
     EndRestoreHold,
@@ -75,12 +76,13 @@ REQUESTED = (
     SetSecret,
     SetWeight,
 )
-"""The commands that a principal gets only by a request."""
+"""The registry commands that a principal can cause only by a request, which must be authorized and audited."""
 
 
 class KnowsTheRules(ClusterInvariant):
-    """The base of invariants that need the committed tables. Copies of a table lag, so a principal is taken to have
-    every right that it has had since a framework's admission."""
+    """The base class of invariants that need the committed access tables. Copies of a table lag, so a principal is
+    taken to have every right that it has had since a framework's admission.
+    """
 
     looks_at: ClassVar[tuple[type[Message] | str, ...]] = (Committed, Leading)
 
@@ -125,7 +127,9 @@ class KnowsTheRules(ClusterInvariant):
 
 
 class TasksRunAsGranted(KnowsTheRules):
-    """A container runs as a Unix user, and in a role, a team and a network, that its framework's owner was given."""
+    """Invariant: a container runs with a Unix user, a role, a team and a network that its framework's owner was
+    granted.
+    """
 
     name = "tasks-run-as-granted"
     looks_at = (*KnowsTheRules.looks_at, LaunchContainer)
@@ -181,8 +185,9 @@ def _segments(rules: list[AccessRule]) -> set[int]:
 
 
 class TeamsSeeOnlyTheirOwn(KnowsTheRules):
-    """No answer of a master or an agent to a client's query names a framework that the client may not see. Nor
-    does its feed of changes, which also has no row for a task, executor or offer of such a framework."""
+    """Invariant: no answer of a master or an agent to a client's query names a framework that the client may not see.
+    Nor does the client's feed of changes, which also has no row for a task, executor or offer of such a framework.
+    """
 
     name = "teams-see-only-their-own"
     looks_at = (*KnowsTheRules.looks_at, QueryResult, Changes)
@@ -209,7 +214,9 @@ class TeamsSeeOnlyTheirOwn(KnowsTheRules):
                     self.fail(f"{reader!r} was told of framework {name}, which is {info.principal}'s")
 
     def _reader_of(self, event: Event) -> Principal | None:
-        """In a shared scheduler process, that is the owner of the receiver's job; None if the receiver has ended."""
+        """Return the principal who reads the message. In a shared scheduler process, that is the owner of the
+        receiver's job; None if the receiver has ended.
+        """
         host = self.sim.world.hosts[event.host]
         if not host.principal.startswith(SCHEDULERS_PRINCIPAL):
             return host.principal
@@ -227,8 +234,10 @@ class TeamsSeeOnlyTheirOwn(KnowsTheRules):
 
 
 class RequestsAreAuthorizedAndAudited(KnowsTheRules):
-    """An operator's command is committed only for a principal with a right, and never without the request's audit line.
-    The exception is a registry that is older than the audit log, because not all masters are known to read it."""
+    """Invariant: an operator's command is committed only for a principal with a right, and never without the request's
+    audit line. The exception is a registry that is older than the audit log, because not all masters are known to read
+    it.
+    """
 
     name = "orders-are-authorized-and-audited"
     looks_at = (*KnowsTheRules.looks_at, Propose, ProposalRefused)
@@ -267,8 +276,9 @@ class RequestsAreAuthorizedAndAudited(KnowsTheRules):
 
 
 class SecretsStaySecret(ClusterInvariant):
-    """A secret's value reaches only containers of its role and of the roles below. It is never in the registry's log,
-    on an agent's disk or in a query's answer."""
+    """Invariant: a secret's value reaches only containers of its role and of the roles below. It is never in the
+    registry's log, on an agent's disk or in a query's answer.
+    """
 
     name = "secrets-stay-secret"
     looks_at = (PutSecret, Propose, QueryResult, LaunchContainer)
@@ -296,7 +306,7 @@ class SecretsStaySecret(ClusterInvariant):
                     self.fail(f"a task of role {entry.role!r} got the secret {secret.name!r} of another")
 
     def _role_meant(self, event: Event, message: PutSecret) -> str:
-        """From a member of a team, `*` stands for the default role."""
+        """Return the role that the message means. From a member of a team, `*` stands for the default role."""
         leader = self.sim.leading()
         source = self.sim.world.nodes.get(node_of(Address(event.sender)))
         if leader is None or source is None:
@@ -310,8 +320,9 @@ class SecretsStaySecret(ClusterInvariant):
 
 
 class NobodyActsForAnother(ClusterInvariant):
-    """A framework never changes owner. A hostile client's requests do not affect other users, whether they reach the
-    registry, an agent, an executor or another framework. The client receives no messages meant for others."""
+    """Invariant: a framework never changes owner. A hostile client's requests do not affect other users, whether they
+    reach the registry, an agent, an executor or another framework. The client receives no messages meant for others.
+    """
 
     name = "nobody-acts-for-another"
     looks_at = (
@@ -384,8 +395,9 @@ def _is_marked(message: Message) -> bool:
 
 
 class SandboxesArePrivate(KnowsTheRules):
-    """Only a framework's owner, its team and operators receive files and listings of its sandboxes. An owner that has
-    lost the framework's role does not, once the agent has the latest table."""
+    """Invariant: only a framework's owner, its team and operators receive files and listings of its sandboxes. An owner
+    that has lost the framework's role does not, once the agent has the latest table.
+    """
 
     name = "sandboxes-are-private"
     looks_at = (*KnowsTheRules.looks_at, RunTasks, ReadFile, ListFiles, FileData, FileList)

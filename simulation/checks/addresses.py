@@ -21,8 +21,9 @@ _ADDRESS = re.compile(r"[0-9.]+:[0-9]+")
 
 
 class NoAddressLeadsToAnotherJob(ClusterInvariant):
-    """A port does not pass to a job of another name while a process, on a host that is not gone, has its address from
-    a variable or a template."""
+    """Invariant: a port does not pass to a job of another name while a process, on a host that is not gone, has its
+    address from a variable or a template.
+    """
 
     name = "no-address-leads-to-a-stranger"
     looks_at = (LaunchContainer,)

@@ -15,7 +15,9 @@ from mesos_actor.simulation.world.trace import Event
 
 
 class ExecutorsSpeakForThemselves(ClusterInvariant):
-    """An agent accepts a call of the executor API only from the container of the executor that the call names."""
+    """Invariant: an agent accepts a call of the executor API only from the container of the executor that the call
+    names.
+    """
 
     name = "executors-speak-for-themselves"
     looks_at = (HttpRequest, HttpResponse)
@@ -41,8 +43,9 @@ class ExecutorsSpeakForThemselves(ClusterInvariant):
 
 
 class ExecStaysWithinTask(KnowsTheRules):
-    """Sessions and signals are only for a container's owner, its executor or an operator, with the task's user and
-    limits."""
+    """Invariant: sessions and signals are only for a container's owner, its executor or an operator, with the task's
+    user and limits.
+    """
 
     name = "exec-stays-within-task"
     looks_at = (*KnowsTheRules.looks_at, SpawnExec, OpenAttachment, OpenForward, SendSignal)
@@ -73,7 +76,9 @@ class ExecStaysWithinTask(KnowsTheRules):
 
 
 class VolumesAreGranted(ClusterInvariant):
-    """A container gets a named Docker volume only if its agent grants the volume to the framework's principal."""
+    """Invariant: a container gets a named Docker volume only if its agent grants the volume to the framework's
+    principal.
+    """
 
     name = "volumes-are-granted"
     looks_at = (LaunchContainer,)

@@ -41,29 +41,31 @@ from mesos_actor.simulation.world.trace import ABBREVIATIONS, Event, abbreviated
 from mesos_actor.simulation.world.world import InvariantViolation, World
 
 LOOK_AT_ALL_EVERY = 50
-"""Number of master timer events between full checks of its tables."""
+"""The number of a master's timer events between two full checks of its tables."""
 MANY = 1_000
+"""The most new offers that are read from the master at once."""
 
 AGENT = "/agent"
-"""The only sender that a containerizer obeys: its local agent."""
+"""The address of the local agent, which is the only sender that a containerizer obeys."""
 
 _COMPOUND = frozenset({"timer", AcceptGang, *ABBREVIATIONS})
-"""The events that also count as others: as the timer of one name, or as the messages that they hold."""
+"""The kinds of event that also count as other kinds: as the timer of one name, or as the messages that they contain."""
 
 TaskKey = tuple[FrameworkId, TaskId]
 
 
 class RunningScheduler(NamedTuple):
-    """A scheduler that runs: a user's program, or that of a submitted job."""
+    """A running scheduler in a simulated cluster: a user's program, or the scheduler of a submitted job."""
 
     host: str
     actor: str
-    """The name under which it gets its messages there."""
+    """The name of the scheduler's mailbox on its host."""
     driver: FrameworkActor
 
 
 class ClusterInvariant:
-    """One property of a SimCluster. Subclasses check each event, and the whole state at the end or on request.
+    """The base class of invariants, each of which checks one property of a SimCluster. Subclasses check each event, and
+    the whole state at the end or on request.
 
     Args:
         sim: The cluster to check.
@@ -195,7 +197,9 @@ class Watch:
 
 
 class NothingPromisedTwice(ClusterInvariant):
-    """Used plus offered resources never exceed an agent's total, nor do those of its running containers."""
+    """Invariant: an agent's used plus offered resources never exceed its total, nor do the resources of its running
+    containers.
+    """
 
     name = "nothing-promised-twice"
     looks_at = ("timer", Accept, RegisterAgent, Update, LaunchContainer)
@@ -289,15 +293,16 @@ def _runs(run: AgentRun, alive: set[str]) -> bool:
 
 
 class _Told(msgspec.Struct):
-    """What one process of a framework was told of one launch."""
+    """The updates that one process of a framework has received for one launch."""
 
     number: int = -1
     end: TaskState | None = None
 
 
 class NoStepBack(ClusterInvariant):
-    """A framework process receives the updates of one task launch in order: no duplicate, no older update after a newer
-    one, and no non-terminal state after a terminal one."""
+    """Invariant: a framework process receives the updates of one task launch in order: no duplicate, no older update
+    after a newer one, and no non-terminal state after a terminal one.
+    """
 
     name = "no-step-back"
 
@@ -332,8 +337,9 @@ class NoStepBack(ClusterInvariant):
 
 
 class NothingKeptIsForgotten(ClusterInvariant):
-    """After any crash an agent still has every task that it reported, until the terminal update is acknowledged. It
-    never resends an update whose acknowledgement it has persisted."""
+    """Invariant: after any crash an agent still has every task that it reported, until the terminal update is
+    acknowledged. It never resends an update whose acknowledgement it has persisted.
+    """
 
     name = "nothing-kept-is-forgotten"
     looks_at = ("start", Update, AcknowledgeUpdate, ContainersRecovered)
@@ -420,7 +426,7 @@ class NothingKeptIsForgotten(ClusterInvariant):
 
 
 class TablesAgree(ClusterInvariant):
-    """The master's tables do not contradict each other, nor does the scheduler core contradict itself."""
+    """Invariant: the master's tables do not contradict each other, nor does the scheduler core contradict itself."""
 
     name = "tables-agree"
     looks_at = ("timer",)
@@ -446,7 +452,7 @@ class TablesAgree(ClusterInvariant):
 
 
 class AFullDiskEndsNobody(ClusterInvariant):
-    """No agent and no master exits because its disk is full, however long that lasts."""
+    """Invariant: no agent and no master exits because its disk is full, however long the disk stays full."""
 
     name = "a-full-disk-ends-nobody"
     looks_at = ("failed",)

@@ -24,15 +24,19 @@ from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.simulation.world.trace import Event
 
 ROUNDING_MS = 100
-"""The tolerance for each task: every charge is rounded down to a millisecond."""
+"""The tolerance in each task's recorded usage, since every charge is rounded down to a millisecond."""
 SURE_AFTER_US = 60_000_000
-"""If a task ended this long before a master became leader, the master can only have learned of it from an agent."""
+"""The age of a task's end, at an election, from which the new leader can only have learned of that end from
+an agent.
+"""
 Launch = tuple[FrameworkId, TaskId, ContainerId]
 
 
 class UsageIsCountedOnce(ClusterInvariant):
-    """A confirmed row is on a majority of the masters. Once an agent has nothing unconfirmed, the history has every end
-    that the agent has reported to a framework, and the agent's usage counters equal the sums over its tasks."""
+    """Invariant: a confirmed row of the task history is on a majority of the masters. Once an agent has nothing
+    unconfirmed, the history has every end that the agent has reported to a framework, and the agent's usage counters
+    equal the sums over its tasks.
+    """
 
     name = "usage-is-counted-once"
     looks_at = (Update, ReportHistory, HistoryConfirmed)
@@ -93,7 +97,9 @@ def _has(master: SimMaster, row: TaskHistory) -> bool:
 
 
 class EndedJobsAreKept(ClusterInvariant):
-    """With a history, the registry lets go of an ended job only when a majority of the masters has its outcome."""
+    """Invariant: in a cluster with a history, the registry drops an ended job only when a majority of the masters has
+    stored the job's outcome.
+    """
 
     name = "ended-jobs-are-kept"
     looks_at = (Committed,)
@@ -131,8 +137,9 @@ class EndedJobsAreKept(ClusterInvariant):
 
 
 class EndsAreRemembered(ClusterInvariant):
-    """An ended task whose sandbox exists is known to its agent after any crash, and to the leader, with the same
-    outcome and timestamps."""
+    """Invariant: an ended task whose sandbox exists is known to its agent after any crash, and to the leader, with the
+    same outcome and timestamps.
+    """
 
     name = "ends-are-remembered"
     looks_at = (AcknowledgeUpdate, ContainersRecovered, RegisterAgent, Pong)

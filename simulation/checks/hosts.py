@@ -21,11 +21,14 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.trace import Event
 
 NOT_HERE = (TaskState.DROPPED, TaskState.ERROR)
+"""The task states with which an agent may report a task that was never launched on its machine."""
 
 
 class QuarantineNeedsEvidence(ClusterInvariant):
-    """A host is withheld only from frameworks whose own tasks failed on it and ran on another. It is quarantined only
-    if that holds for two frameworks that are not of one client key. No task is launched against either measure."""
+    """Invariant: a host is withheld only from frameworks whose own tasks failed on it and ran on another. It is
+    quarantined only if that holds for two frameworks that are not of one client key. No task is launched against either
+    measure.
+    """
 
     name = "quarantine-needs-evidence"
     looks_at = ("timer", RunTasks)
@@ -87,7 +90,9 @@ class QuarantineNeedsEvidence(ClusterInvariant):
 
 
 class OnlyOnesOwnTasks(ClusterInvariant):
-    """An agent reports only on tasks that were launched on its machine, except to report a task as missing."""
+    """Invariant: an agent reports only on tasks that were launched on its machine, except to report a task as
+    missing.
+    """
 
     name = "only-ones-own-tasks"
     looks_at = (RunTasks, Update)
@@ -112,7 +117,9 @@ class OnlyOnesOwnTasks(ClusterInvariant):
 
 
 class EphemeralHostsTakeWhatFits(ClusterInvariant):
-    """An ephemeral host has no persistent volume, and gets no task whose time limit reaches beyond its end."""
+    """Invariant: an ephemeral host has no persistent volume, and gets no task whose time limit reaches beyond
+    its end.
+    """
 
     name = "ephemeral-hosts-take-what-fits"
     SLACK_MS = 2_000
@@ -138,8 +145,9 @@ class EphemeralHostsTakeWhatFits(ClusterInvariant):
 
 
 class CordonsAreRespected(ClusterInvariant):
-    """A master launches no task on a cordoned agent, unless the task borrows a volume there and no drain is forced. It
-    evicts a service's instance only in a forced drain."""
+    """Invariant: a master launches no task on a cordoned agent, unless the task borrows a volume there and no drain is
+    forced. It evicts a service's instance only in a forced drain.
+    """
 
     name = "cordons-are-respected"
 
@@ -173,7 +181,9 @@ class CordonsAreRespected(ClusterInvariant):
 
 
 class RestoresEndNoWork(ClusterInvariant):
-    """An agent is told to end a framework that a restored backup lacks only after somebody has asked for that."""
+    """Invariant: an agent is told to end a framework that a restored backup lacks only after somebody has asked for
+    that.
+    """
 
     name = "restores-end-no-work"
     looks_at = (Teardown, ShutdownFramework)
@@ -194,8 +204,9 @@ class RestoresEndNoWork(ClusterInvariant):
 
 
 class EveryHostIsLastOut(ClusterInvariant):
-    """A drain neither kills the instance of a service with `every_host`, nor lets its scheduler stop it, while the host
-    has a task of other work. Services that were updated are not judged."""
+    """Invariant: a drain neither kills the instance of a service with `every_host`, nor lets its scheduler stop it,
+    while the host has a task of other work. Services that were updated are not judged.
+    """
 
     name = "every-host-is-last-out"
 
@@ -225,8 +236,9 @@ class EveryHostIsLastOut(ClusterInvariant):
 
 
 class ResultsOutliveHosts(ClusterInvariant):
-    """When an agent reports its results as saved, a majority of the masters has the end of each declared file of its
-    finished tasks. Runs in which a master's disk was wiped, or the masters changed, are not judged."""
+    """Invariant: when an agent reports its results as saved, a majority of the masters has the end of each declared
+    file of its finished tasks. Runs in which a master's disk was wiped, or the masters changed, are not judged.
+    """
 
     name = "results-outlive-hosts"
     looks_at = (LaunchContainer, Vacated)

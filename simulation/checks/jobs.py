@@ -1,5 +1,6 @@
 """Invariants of jobs and of `Commands`: schedulers, signals and scaling. What becomes of a job's work is for the judge
-(simulation/judge)."""
+(simulation/judge).
+"""
 
 from __future__ import annotations
 
@@ -34,7 +35,9 @@ CLOCK_TOLERANCE = 0.9
 
 
 class NoCommandTwice(ClusterInvariant):
-    """The command of a job starts at most once, plus once for each of its retries. Counted on the agents' hosts."""
+    """Invariant: the command of a job starts at most once, plus once for each of its retries. Counted on the agents'
+    hosts.
+    """
 
     name = "no-command-twice"
     looks_at = (LaunchContainer,)
@@ -60,7 +63,9 @@ class NoCommandTwice(ClusterInvariant):
 
 
 class JobsOfAGangGoTogether(ClusterInvariant):
-    """The jobs of a gang are launched by one message, which the master carries out for all of them or for none."""
+    """Invariant: the jobs of a gang are launched by one message, which the master carries out for all of them or for
+    none.
+    """
 
     name = "jobs-of-a-gang-go-together"
 
@@ -80,8 +85,9 @@ class JobsOfAGangGoTogether(ClusterInvariant):
 
 
 class EveryJobEnds(ClusterInvariant):
-    """A job gets one result, as its last news, before its scheduler stops; `settle` waits for that stop. A finished
-    job's output has arrived by then, or its loss was reported."""
+    """Invariant: a job of `Commands` gets one result, as its last notification, before its scheduler stops; `settle`
+    waits for that stop. A finished job's output has arrived by then, or its loss was reported.
+    """
 
     name = "every-job-ends"
 
@@ -104,8 +110,9 @@ class EveryJobEnds(ClusterInvariant):
 
 
 class SignalledAfterTheDelay(ClusterInvariant):
-    """A kill request for a running task leads to a signal only after the task's shutdown delay, unless the kill is
-    forced."""
+    """Invariant: a kill request for a running task leads to a signal only after the task's shutdown delay, unless the
+    kill is forced.
+    """
 
     name = "signalled-after-the-delay"
     looks_at = (KillContainer,)
@@ -138,7 +145,7 @@ class SignalledAfterTheDelay(ClusterInvariant):
 
 
 class InitStepsComeFirst(ClusterInvariant):
-    """A task of a group is launched only when the init steps before it have finished."""
+    """Invariant: a task of a group is launched only when the init steps before it have finished."""
 
     name = "init-steps-come-first"
     looks_at = (LaunchContainer,)
@@ -159,8 +166,9 @@ class InitStepsComeFirst(ClusterInvariant):
 
 
 class ScalingFollowsSamples(ClusterInvariant):
-    """A service scales by itself only after an agent has read a number for it. It goes down no sooner than `down_after`
-    from when it went up, also under another leader."""
+    """Invariant: a service autoscales only after an agent has sampled its load. The service scales down no sooner than
+    `down_after` after it scaled up, also under another leader.
+    """
 
     name = "scaling-follows-samples"
 
@@ -198,8 +206,9 @@ class ScalingFollowsSamples(ClusterInvariant):
 
 
 class EditsReachTasks(ClusterInvariant):
-    """An instance that its service counts as up to date has the templates of the wanted version, also after an edit of
-    them was interrupted or taken back."""
+    """Invariant: an instance that its service counts as up to date has the templates of the wanted version, also after
+    an edit of them was interrupted or taken back.
+    """
 
     name = "edits-reach-tasks"
     looks_at = (EditTemplates, ReportProgress)
@@ -227,7 +236,7 @@ class EditsReachTasks(ClusterInvariant):
 
 
 class OneSchedulerPerJob(ClusterInvariant):
-    """The leader takes a job's subscription only from the scheduler that it assigned last."""
+    """Invariant: the leader accepts a job's subscription only from the scheduler that it assigned last."""
 
     name = "one-scheduler-per-job"
     looks_at = (Subscribe, WriteJob)
@@ -241,7 +250,7 @@ class OneSchedulerPerJob(ClusterInvariant):
 
 
 class DormantJobsMissNothing(ClusterInvariant):
-    """A job is without a scheduler only while there is nothing for one to do."""
+    """Invariant: a job is dormant, that is without a scheduler, only while a scheduler would have nothing to do."""
 
     name = "dormant-jobs-miss-nothing"
     looks_at = ("timer batch",)
@@ -289,8 +298,9 @@ class DormantJobsMissNothing(ClusterInvariant):
 
 
 class JobsRepeatNothing(ClusterInvariant):
-    """The successive schedulers of a job never launch one task id twice, or start two runs for one time. Only the
-    release after a restore lets them launch again what no connected agent remembers."""
+    """Invariant: the successive schedulers of a job never launch one task id twice, or start two runs for one time.
+    Only the release after a restore lets them launch again what no connected agent remembers.
+    """
 
     name = "jobs-repeat-nothing"
 

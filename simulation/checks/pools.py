@@ -10,8 +10,9 @@ from mesos_actor.simulation.world.trace import Event
 
 
 class PoolsAreSafe(ClusterInvariant):
-    """No launch takes a pool above its `max`. A host is in the registry from before its instance exists until that has
-    ended. No instance of another cluster is terminated."""
+    """Invariant: no launch takes a pool above its `max`. A host is in the registry from before its cloud instance
+    exists until that instance has ended. No instance of another cluster is terminated.
+    """
 
     name = "pools-are-safe"
     looks_at = (Committed,)

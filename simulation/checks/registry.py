@@ -38,12 +38,13 @@ from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.simulation.world.trace import Event
 
 COMPARE_EVERY_US = 10 * SECOND_US
+"""The interval at which the leader's state is compared with the registry."""
 _LISTS = re.compile(b"FoundCluster|ChangeMembers")
 _STEPS = ("port_timer", "start", AppendEntries, Appended, InstallChunk, ChunkTaken, Vote, Propose, Committed, Leading)
 
 
 class OneLeaderATerm(ClusterInvariant):
-    """Election safety: no two replicas ever lead in the same term."""
+    """Invariant of election safety: no two replicas ever lead in the same term."""
 
     name = "one-leader-a-term"
     looks_at = _STEPS
@@ -62,8 +63,9 @@ class OneLeaderATerm(ClusterInvariant):
 
 
 class LeadersGetTheirTime(ClusterInvariant):
-    """A follower starts an election only after its leader has been silent for the election timeout, unless it has
-    lost a link, or was asked to take over."""
+    """Invariant: a follower starts an election only after its leader has been silent for the election timeout, unless
+    it has lost a link, or was asked to take over.
+    """
 
     name = "leaders-get-their-time"
     looks_at = ("port_timer", "start", "link_lost", AppendEntries, Vote, TakeOver)
@@ -101,8 +103,9 @@ class LeadersGetTheirTime(ClusterInvariant):
 
 
 class OneHistory(ClusterInvariant):
-    """State machine safety and leader completeness: all replicas apply the same entry at each index. Acknowledged
-    entries are never lost, and every later leader has them before it acts. A restore begins a new history."""
+    """Invariant of state machine safety and leader completeness: all replicas apply the same entry at each index.
+    Acknowledged entries are never lost, and every later leader has them before it acts. A restore begins a new history.
+    """
 
     name = "one-history"
     looks_at = _STEPS
@@ -182,7 +185,9 @@ class OneHistory(ClusterInvariant):
 
 
 class InvitationsAreNotOverused(ClusterInvariant):
-    """No invitation admits more keys than it allows, or a key after it has expired, whichever masters lead."""
+    """Invariant: no invitation admits more keys than it allows, or a key after it has expired, whichever
+    masters lead.
+    """
 
     name = "invitations-are-not-overused"
     looks_at = (Committed, Leading)
@@ -209,7 +214,9 @@ class InvitationsAreNotOverused(ClusterInvariant):
 
 
 class LinksWorkOnce(ClusterInvariant):
-    """No link into the web page gives more than one session, or a session to another user, whichever masters lead."""
+    """Invariant: no login link to the web page gives more than one session, or a session to another user, whichever
+    masters lead.
+    """
 
     name = "links-work-once"
     looks_at = (Propose, Committed, Leading)
@@ -241,8 +248,9 @@ class LinksWorkOnce(ClusterInvariant):
 
 
 class MastersChangeInSteps(ClusterInvariant):
-    """A leader proposes a list of masters only when the previous one is committed, and a snapshot holds the list that
-    was committed at its index."""
+    """Invariant: a leader proposes a list of masters only when the previous one is committed, and a snapshot holds the
+    list that was committed at its index.
+    """
 
     name = "masters-change-in-steps"
     looks_at = ("start", InstallChunk, ChangeMasters)
@@ -269,7 +277,9 @@ class MastersChangeInSteps(ClusterInvariant):
 
 
 class LeaderAgreesWithRegistry(ClusterInvariant):
-    """The hosts, quotas and weights that the leader acts on are the stored ones, so a change of leader changes none."""
+    """Invariant: the hosts, quotas and weights that the leader acts on are the stored ones, so a change of leader
+    changes none.
+    """
 
     name = "leader-agrees-with-registry"
     looks_at = ("timer batch",)
@@ -306,8 +316,9 @@ def _differences(cluster: ClusterState, stored: RegistryState) -> Iterator[str]:
 
 
 class RegistryIsLinearizable(ClusterInvariant):
-    """The clients' reads and writes are linearizable, with one register per role: each call appears to take effect at
-    one instant between its start and its end (Herlihy and Wing 1990)."""
+    """Invariant: the clients' reads and writes are linearizable, with one register per role: each call appears to take
+    effect at one instant between its start and its end (Herlihy and Wing 1990).
+    """
 
     name = "registry-is-linearizable"
 

@@ -23,28 +23,35 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.trace import Event
 
 LOOK_EVERY_US = 5_000_000
-"""Interval between starvation checks."""
+"""The interval between two checks for starving frameworks."""
 WAITING_BOUND_US = 60_000_000
 """Maximum time that resources available to a framework may go without being offered to it."""
 SILENCE_BOUND_US = 8_000_000
 """Maximum age of an unanswered offer that another framework waits for: the default `offer_patience_ms` plus slack."""
 ENDLESS_WAIT_US = 1_000_000_000
-"""A wait that outlasts even a reconciliation, which comes every 15 minutes, has the grade *wrong*."""
+"""The length from which a wait has the grade *wrong*: it outlasts even a reconciliation, which comes every 15
+minutes.
+"""
 NOTICE_US = 2_000_000
 """The leader's time to notice a new wait, as after a revive: the default `allocation_interval_ms` plus slack."""
 STOOD_STILL_US = 1_000_000
-"""A leader without any timer for longer than this has stood still, and the time to answer its offers begins anew."""
+"""The longest gap between a leader's timers. After a longer gap the leader has stalled, and the time to answer its
+offers starts again.
+"""
 VAIN_BOUND_US = 100_000_000
 """Maximum wait for an update after an agent returns: the longest reconciliation interval plus slack."""
 MAX_DECLINES_PER_HOST = 5
+"""The most offers for each host that a waiting job may decline within QUIET_US."""
 QUIET_US = 60_000_000
-"""Within this time, a job may decline each host so often although nothing has changed."""
+"""The window in which a job's declines are counted while nothing changes."""
 OPEN = "share"
 """The scheduler core's verdict for an agent that is available to a framework."""
 
 
 class OnlyTheLeaderIsObeyed(ClusterInvariant):
-    """Fencing: an agent that has heard of a term launches nothing that a leader of an older term has requested."""
+    """Invariant of fencing: an agent that has heard of a term launches nothing that a leader of an older term has
+    requested.
+    """
 
     name = "only-the-leader-is-obeyed"
     looks_at = ("start", Registered, RunTasks, LaunchContainer, LaunchTasks)
@@ -103,8 +110,9 @@ GPU_COUNT_US = 5_500_000
 
 
 class NothingOutlivesItsContainer(ClusterInvariant):
-    """When a container has ended, so have the process in it and the tasks that ran there. A task with GPUs ends when
-    its agent has counted them, within 5 s. A success ends as soon as its files are on disk."""
+    """Invariant: when a container has ended, so have its process and the tasks that ran in the container. A task with
+    GPUs ends when its agent has counted them, within 5 s. A success ends as soon as its files are on disk.
+    """
 
     name = "nothing-outlives-its-container"
     looks_at = (ContainerExited, FilesSynced)
@@ -146,8 +154,9 @@ class NothingOutlivesItsContainer(ClusterInvariant):
 
 
 class NobodyIsLeftWaiting(ClusterInvariant):
-    """A connected framework that is not suppressed, and has not declined what is there, is offered something within a
-    bound while there is something that it could use."""
+    """Invariant against starvation: a connected framework that is not suppressed gets an offer within a bounded time,
+    while there are free resources that it could use and has not declined.
+    """
 
     name = "nobody-is-left-waiting"
     looks_at = ("timer", Offers)
@@ -192,7 +201,7 @@ class NobodyIsLeftWaiting(ClusterInvariant):
 
 
 class WaitingIsQuiet(ClusterInvariant):
-    """A job that has said what it waits for causes no stream of offers and declines while nothing changes."""
+    """Invariant: a job that has declared its demand causes no stream of offers and declines while nothing changes."""
 
     name = "waiting-is-quiet"
     looks_at = (Decline, Update, Registered)
@@ -221,7 +230,7 @@ class WaitingIsQuiet(ClusterInvariant):
 
 
 class SilenceStarvesNobody(ClusterInvariant):
-    """A waiting framework that holds no offers is not starved by offers that others leave unanswered."""
+    """Invariant: a waiting framework that holds no offers is not starved by offers that others leave unanswered."""
 
     name = "silence-starves-nobody"
     looks_at = ("timer",)
@@ -276,8 +285,9 @@ class SilenceStarvesNobody(ClusterInvariant):
 
 
 class NobodyWaitsInVain(ClusterInvariant):
-    """A framework with an unreachable task gets another update once the task's agent is back, so the cluster must still
-    know the task."""
+    """Invariant: a framework with an unreachable task gets another update once the task's agent is back, so the cluster
+    must still know the task.
+    """
 
     name = "nobody-waits-in-vain"
     looks_at = ("timer",)

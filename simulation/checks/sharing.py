@@ -1,4 +1,4 @@
-"""Invariants of sharing: no offer exceeds a quota, gangs are whole, and what is lent returns."""
+"""Invariants of resource sharing: no offer exceeds a quota, gangs are placed whole, and lent resources are returned."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _elastic_minimums(master: Master) -> dict[FrameworkId, dict[str, int]]:
 
 
 class OffersInvariant(ClusterInvariant):
-    """An invariant about the offers of each allocation."""
+    """The base class of invariants that check the offers of each allocation."""
 
     looks_at: ClassVar[tuple[type[Message] | str, ...]] = ("timer allocate", "timer batch")
 
@@ -80,8 +80,9 @@ class OffersInvariant(ClusterInvariant):
 
 
 class QuotasHold(OffersInvariant):
-    """No offer takes a role above a limit, or takes what the guarantee of another top-level role needs. What
-    preemptible frameworks hold beyond their minimum counts as free for that."""
+    """Invariant: no offer takes a role above a limit, or takes what the guarantee of another top-level role needs. What
+    preemptible frameworks hold beyond their minimum counts as free for that.
+    """
 
     name = "quotas-hold"
 
@@ -128,8 +129,9 @@ class QuotasHold(OffersInvariant):
 
 
 class GangsAreWhole(OffersInvariant):
-    """A gang is offered resources for all of its tasks or for none, so two gangs never wait for each other's offers.
-    The master launches all of its tasks or none."""
+    """Invariant: a gang is offered resources for all of its tasks or for none, so two gangs never wait for each other's
+    offers. The master launches all of its tasks or none.
+    """
 
     name = "gangs-are-whole"
     looks_at = (*OffersInvariant.looks_at, Accept, AcceptGang)
@@ -169,8 +171,9 @@ class GangsAreWhole(OffersInvariant):
 
 
 class WorkersFollowTheirDriver(OffersInvariant):
-    """A driver is offered capacity only together with the minimum of its workers. No job outlives its parent for long,
-    and no worker its driver's task."""
+    """Invariant: a driver is offered capacity only together with the minimum of its workers. No job outlives its parent
+    for long, and no worker outlives its driver's task.
+    """
 
     name = "workers-follow-their-driver"
     MAX_LOOKS = 5
@@ -225,7 +228,7 @@ class WorkersFollowTheirDriver(OffersInvariant):
 
 
 class GangsPreemptForAll(ClusterInvariant):
-    """A gang's preemption claims capacity for all its tasks."""
+    """Invariant: a preemption for a gang claims capacity for all of the gang's tasks."""
 
     name = "gangs-preempt-for-all"
     looks_at = ("timer claims",)
@@ -249,7 +252,7 @@ class GangsPreemptForAll(ClusterInvariant):
 
 
 class GangsKnowTheirPeers(ClusterInvariant):
-    """A gang's task is told one host for each rank, and runs on that of its own rank."""
+    """Invariant: each task of a gang is given one host for each rank, and runs on the host of its own rank."""
 
     name = "gangs-know-their-peers"
     looks_at = (AcceptGang, LaunchContainer)
@@ -275,7 +278,9 @@ class GangsKnowTheirPeers(ClusterInvariant):
 
 
 class OnlySpareResourcesAreLent(OffersInvariant):
-    """Revocable resources are offered only to frameworks that ask for them, and only as far as the agent reported."""
+    """Invariant: revocable resources are offered only to frameworks that ask for them, and only as far as the agent
+    reported.
+    """
 
     name = "only-spare-resources-are-lent"
 
@@ -297,8 +302,9 @@ class OnlySpareResourcesAreLent(OffersInvariant):
 
 
 class LentResourcesReturn(ClusterInvariant):
-    """While revocable tasks run that are not being killed, the memory and CPU time of an agent's containers do not stay
-    above its budget for three measurements."""
+    """Invariant: while revocable tasks run that are not being killed, the memory and CPU time of an agent's containers
+    do not stay above its budget for three measurements.
+    """
 
     name = "lent-resources-return"
     looks_at = (ContainerUsage,)

@@ -29,8 +29,9 @@ from mesos_actor.simulation.world.trace import Event
 
 
 class HealthFollowsProbes(ClusterInvariant):
-    """A task is reported healthy only after its health check and its readiness check have passed, and is killed as
-    unhealthy only after enough failed probes."""
+    """Invariant: a task is reported healthy only after its health check and its readiness check have passed, and is
+    killed as unhealthy only after enough failed probes.
+    """
 
     name = "health-follows-probes"
     looks_at = (Update,)
@@ -44,7 +45,7 @@ class HealthFollowsProbes(ClusterInvariant):
         sim.world.listen(ProbeResult, self._note)
 
     def _note(self, host: str, message: Message) -> None:
-        """Any host may send any message, so the checks are taken from the agent's own task."""
+        """Record a task's checks. Any host may send any message, so the checks are taken from the agent's own task."""
         agent = next((agent for agent in self.sim.agents if agent.name == host and agent.up), None)
         if agent is None:
             return
@@ -72,8 +73,9 @@ class HealthFollowsProbes(ClusterInvariant):
 
 
 class QueuedTasksTakeTurns(ClusterInvariant):
-    """A queued task starts only in the place of a container of its queue that has exited: with status 0, unless its
-    task tolerates failures and was not killed. With `queued_after`, that very task has exited with status 0."""
+    """Invariant: a queued task starts only in the place of a container of its queue that has exited: with status 0,
+    unless its task tolerates failures and was not killed. With `queued_after`, that very task has exited with status 0.
+    """
 
     name = "queued-tasks-take-turns"
     looks_at = (RunTasks, LaunchContainer, ContainerExited)
@@ -102,7 +104,7 @@ class QueuedTasksTakeTurns(ClusterInvariant):
             self._judge(event.host, message)
 
     def _note_queues(self, host: str, request: RunTasks) -> None:
-        """A task id can be used again, so the newest request that names it decides its queue."""
+        """Record each task's queue. A task id can be used again, so the newest request that names the id decides."""
         if self._started:
             for task in request.tasks:
                 self._started.pop((host, (request.framework_id, task.task_id)), None)
@@ -134,8 +136,9 @@ class QueuedTasksTakeTurns(ClusterInvariant):
 
 
 class GroupsShareTheirFate(ClusterInvariant):
-    """A group reaches its agent whole. Once the agent has reported a member's failure, it is ending all the others.
-    Sidecars are ended after the last other task. The default executor ends only after a whole group."""
+    """Invariant: a task group reaches its agent whole. Once the agent has reported a member's failure, it is ending all
+    other members. Sidecars are ended after the last other task. The default executor ends only after a whole group.
+    """
 
     name = "groups-share-their-fate"
     looks_at = (Accept, RunTasks, Update, ExecutorLost)
@@ -186,9 +189,10 @@ class GroupsShareTheirFate(ClusterInvariant):
 
 
 class NoTaskLost(ClusterInvariant):
-    """An accepted task stays known until its framework receives a terminal update: to the master, to an agent, in a
-    message in flight, or at least among the tasks that the framework will reconcile. While the same master leads and
-    the agent stays registered, one of the two knows the task until the master has sent the terminal update."""
+    """Invariant: an accepted task stays known until its framework receives a terminal update: to the master, to an
+    agent, in a message in flight, or at least among the tasks that the framework will reconcile. While the same master
+    leads and the agent stays registered, one of the two knows the task until the master has sent the terminal update.
+    """
 
     name = "no-task-lost"
     looks_at = (Accept, Update, RegisterAgent)
@@ -288,7 +292,7 @@ def _is_over(status: Status) -> bool:
 
 
 class NoTaskRunTwice(ClusterInvariant):
-    """A task starts at most once per accept of it that reached the master."""
+    """Invariant: a task starts at most once for each accepted offer that launches it and has reached the master."""
 
     name = "no-task-run-twice"
     looks_at = (Accept, LaunchContainer, LaunchTasks)
@@ -330,8 +334,9 @@ class NoTaskRunTwice(ClusterInvariant):
 
 
 class HalfIsNotFinished(ClusterInvariant):
-    """A command that was killed or exceeded a limit is never reported as FINISHED, whatever its exit status. Otherwise
-    dependent tasks would use a partial result."""
+    """Invariant: a command that was killed or exceeded a limit is never reported as FINISHED, whatever its exit status.
+    Otherwise dependent tasks would use a partial result.
+    """
 
     name = "half-is-not-finished"
     looks_at = (ContainerExited, ContainersRecovered, Update)
@@ -339,7 +344,7 @@ class HalfIsNotFinished(ClusterInvariant):
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self._interrupted_us: dict[ContainerId, int] = {}
-        """When the agent first heard of each interruption."""
+        """When the agent first learned of each interruption."""
         self._clocks_agree = True
 
     def look(self, event: Event) -> None:
@@ -376,7 +381,9 @@ class HalfIsNotFinished(ClusterInvariant):
 
 
 class ExecutorsGrowWithTasks(ClusterInvariant):
-    """Before an agent gives tasks to an executor, it has asked for a container that holds all the executor's tasks."""
+    """Invariant: before an agent gives tasks to an executor, it has asked for a container that holds all the executor's
+    tasks.
+    """
 
     name = "executors-grow-with-tasks"
 

@@ -1,4 +1,4 @@
-"""The invariant of services' updates."""
+"""The invariant that a service's rolling update stops ready instances only when that is safe."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 
 
 class UpdatesMakeNothingWorse(ClusterInvariant):
-    """An update stops no ready instance while one that it has already replaced is unready, sidecars included, and none
-    below the minimum without a replacement.
+    """Invariant: an update stops no ready instance while one that it has already replaced is unready, sidecars
+    included, and none below the minimum without a replacement.
 
     What a scheduler knew when it decided is read from the wire: it sends its acknowledgements and kills in order.
     """

@@ -1,4 +1,6 @@
-"""Invariants of users' actors: one incarnation at a time, calls once and in order, no commit forgotten, no orphan."""
+"""Invariants of users' actors: one incarnation runs at a time, calls run once and in order, no commit is lost, and no
+child outlives its parent.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,9 @@ Life = tuple[str, str]
 
 
 class ActorInvariants:
-    """Observes all incarnations of a cluster. A violation names the invariant, and ends the run."""
+    """A checker that observes all incarnations of the users' actors in a simulated cluster. A violation names the
+    invariant, and ends the run.
+    """
 
     def __init__(self, sim: SimCluster) -> None:
         self._sim = sim

@@ -20,8 +20,10 @@ Key = tuple[str, str, str]
 
 
 class NoVolumeIsLost(ClusterInvariant):
-    """A volume whose creation its agent confirmed keeps its directory, and its place in the agent's resources, until a
-    DESTROY reaches that agent. In the end no other directory is left, and the master has each agent's resources."""
+    """Invariant: a volume whose creation its agent confirmed keeps its directory, and its place in the agent's
+    resources, until a DESTROY reaches that agent. In the end no other directory is left, and the master has each
+    agent's resources.
+    """
 
     name = "no-volume-is-lost"
     looks_at = (ApplyOperations, OperationUpdate, TendVolume, "start")
@@ -80,8 +82,10 @@ class NoVolumeIsLost(ClusterInvariant):
 
 
 class VolumesHaveOneOwner(ClusterInvariant):
-    """A container gets only volumes of its role or a role above it; an unshared one only if no other holds it;
-    and a service's instance always the same directory, unless that was moved or destroyed, or its agent is gone."""
+    """Invariant: a container gets only volumes of its role or of a role above, and an unshared volume only if no other
+    container holds it. A service's instance always gets the same directory, unless the directory was moved or
+    destroyed, or its agent is gone.
+    """
 
     name = "volumes-have-one-owner"
     looks_at = (LaunchContainer,)
@@ -134,7 +138,9 @@ class VolumesHaveOneOwner(ClusterInvariant):
 
 
 class BorrowedVolumesAreKept(ClusterInvariant):
-    """A task borrows only volumes of its own role, and the leader destroys none that it knows to be borrowed."""
+    """Invariant: a task borrows only volumes of its own role, and the leader destroys none that it knows to be
+    borrowed.
+    """
 
     name = "borrowed-volumes-are-kept"
     looks_at = (LaunchContainer, TendVolume)
@@ -162,8 +168,9 @@ class BorrowedVolumesAreKept(ClusterInvariant):
 
 
 class OverfullVolumesGetNoWriter(ClusterInvariant):
-    """An agent that enforces sizes launches no writer on a volume that has been above its size, with the same content,
-    since a writer ended more than GRACE_US ago. A command with the rlimit `fsize` 0 is no writer."""
+    """Invariant: an agent that enforces sizes launches no writer on a volume that has been above its size, with the
+    same content, since a writer ended more than GRACE_US ago. A command with the rlimit `fsize` 0 is no writer.
+    """
 
     name = "overfull-volumes-get-no-writer"
     looks_at = (LaunchContainer, ContainerExited, "start")

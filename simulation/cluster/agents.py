@@ -51,21 +51,24 @@ from mesos_actor.simulation.world.world import World
 DISK_BYTES = 100 << 30
 """Disk size of a simulated machine."""
 DISK_INODES = DISK_BYTES >> 14
-"""One for each 16 KiB, as in ext4."""
+"""The number of inodes of a simulated disk: one for each 16 KiB, as in ext4."""
 MAX_STOP_US = 90_000_000
-"""A machine that reboots waits this long for its agent."""
+"""The longest time that a rebooting machine waits for its agent to exit."""
 STOP_POLL_US = 100_000
+"""The interval at which a rebooting machine checks whether its agent has exited."""
 FAULT_VARIABLE = "SIMULATED_FAULT"
-"""In the environment of a task that a fault has submitted. A test's `runs` is asked only about the test's own tasks."""
+"""The environment variable that marks a task which a fault has submitted. A test's `runs` is asked only about the
+test's own tasks.
+"""
 Runs = Callable[[LaunchContainer], Run]
 
 
 class SimExecutors:
-    """All executor processes of a cluster."""
+    """The simulated processes of all executors in a cluster."""
 
     def __init__(self, world: World) -> None:
         self.makers: dict[str, Callable[[], Executor]] = {}
-        """Executor id -> how to make its executor."""
+        """Executor id -> the factory of that executor."""
         self.programs: dict[tuple[str, ...], Callable[[Host], Executor]] = {}
         """Command -> how to equip a host, which can be dialled, and make its executor."""
         self.hosts: dict[ContainerId, Host] = {}
@@ -76,7 +79,7 @@ class SimExecutors:
         self._classes: list[tuple[type[Executor], ExecutorInfo]] = []
 
     def add_class(self, kind: type[Executor], pattern: ExecutorInfo) -> ExecutorInfo:
-        """Describe a `PythonExecutor`. Here another class stands for a change of its code."""
+        """Describe a `PythonExecutor`. In the simulator, another class stands for a change of the executor's code."""
         if (kind, pattern) not in self._classes:
             self._classes.append((kind, pattern))
         executor_id = ExecutorId(f"{pattern.executor_id}-{self._classes.index((kind, pattern))}")
@@ -129,7 +132,7 @@ def look_at_disk(host: Host) -> None:
 
 
 class HostStop(msgspec.Struct):
-    """An orderly stop of a machine, in true times."""
+    """The record of a machine's orderly shutdown, in true times."""
 
     start_us: int
     power_off_us: int
@@ -137,7 +140,7 @@ class HostStop(msgspec.Struct):
 
 
 class SimAgent:
-    """A machine with an agent. `host` runs the agent process; containers and files outlive that process."""
+    """A simulated machine with an agent. `host` runs the agent process; containers and files outlive that process."""
 
     def __init__(
         self, world: World, name: str, node: str, settings: AgentSettings, runs: Runs, executors: SimExecutors
@@ -164,7 +167,7 @@ class SimAgent:
         self.volumes: dict[VolumeDirectory, int] = {}
         """The directories of persistent volumes, with the bytes in each."""
         self.checkpoints = FakeCheckpoints()
-        """What is in its checkpoint folders."""
+        """The contents of the machine's checkpoint folders."""
         self.host.add_port("volumes", lambda: FakeVolumes(self.volumes, self.checkpoints))
         self.arrivals: list[Arrival] = []
         """The copies of volumes that moves have brought to the machine."""
@@ -182,13 +185,15 @@ class SimAgent:
         self.neighbours: Sequence[SimAgent] = ()
         """All machines of its cluster, including this one."""
         self.gauge: float | None = None
-        """The number that its tasks give a service that scales by HTTP or a command. None: they do not answer."""
+        """The load that the machine's tasks report to a service that autoscales by HTTP or a command. None: they do not
+        answer.
+        """
         self.host.add_port(
             "checks",
             lambda: ChecksPort(lambda request: FakeProber(request, self._probe, lambda: self.gauge)),
         )
         self.health = MachineHealth(lambda: world.schedule.now_us)
-        """What the checks of the host find."""
+        """The state that the host's health checks find."""
         self.host.add_port("health", self._health_port)
         self.http_executors: dict[ContainerId, HttpExecutor] = {}
         self.executor_principals: dict[str, tuple[str, str]] = {}
@@ -256,12 +261,12 @@ class SimAgent:
 
     @property
     def is_launcher_stuck(self) -> bool:
-        """Whether its launcher stands still."""
+        """Whether the agent's launcher is stalled."""
         return self._containerizer is not None and self._containerizer.is_stopped
 
     @property
     def does_launcher_wait_for_disk(self) -> bool:
-        """Whether its launcher stands still, and cannot be woken."""
+        """Whether the agent's launcher is stalled, and cannot be woken."""
         return self._containerizer is not None and self._containerizer.waits_for_disk
 
     def crash_container(self, container_id: ContainerId) -> None:

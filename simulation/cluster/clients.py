@@ -19,17 +19,20 @@ from mesos_actor.simulation.linearizability import Call, contradiction
 from mesos_actor.simulation.world.world import World
 
 ROLES = tuple(Role(name) for name in ("red", "green", "blue"))
+"""The roles whose weights the registry's users write and read."""
 INITIAL = 0
 """A role's weight before the first write."""
 PATIENCE_US = (150_000, 500_000, 2_000_000)
 """Timeouts after which a call's outcome is unknown. Clients with a short timeout find a new leader while the others
 still wait for the old one."""
 PACE_US = (10_000, 40_000, 150_000)
-"""The usual pause between two calls."""
+"""The choices for a client's usual pause between two calls."""
 ASK_AGAIN_US = 500_000
+"""The time after which the simulated operator repeats an unanswered request."""
 OPERATOR = "operator"
+"""The name of the simulated operator's host."""
 FINAL_REFUSALS = ("invalid", "unauthorized")
-"""The reasons of a refusal after which asking again is of no use."""
+"""The reasons for a refusal after which a retry is pointless."""
 
 
 # Simulated registry clients that use role weights as registers and record the history of their calls.
@@ -40,12 +43,14 @@ FINAL_REFUSALS = ("invalid", "unauthorized")
 
 @dataclass
 class Asked:
-    """A call of a user. `outcome`: `ok`, `failed` (it changed nothing, for certain) or `unknown`."""
+    """One read or write of the registry by a simulated client. `outcome` is `ok`, `failed` (it certainly changed
+    nothing) or `unknown`.
+    """
 
     operation_id: OperationId
     who: str
     role: Role | None
-    """None: a read, of all roles."""
+    """The role whose weight is written. None: the call reads all roles."""
     value: int
     began_us: int
     ended_us: int = 0
@@ -54,7 +59,9 @@ class Asked:
 
 
 class History:
-    """The calls of all clients and their results, timed by the true clock."""
+    """The history of all clients' registry calls and their results, timed by the true clock, for the linearizability
+    check.
+    """
 
     def __init__(self) -> None:
         self.asked: list[Asked] = []
@@ -88,7 +95,9 @@ class History:
 
 
 class RegistryUser(Actor):
-    """Sends one call at a time to the presumed leader: a write of a unique weight, or a read."""
+    """A simulated client that sends one call at a time to the presumed leader: a write of a unique weight, or
+    a read.
+    """
 
     def __init__(self, history: History, masters: tuple[Address, ...], pace_us: int, patience_us: int) -> None:
         self._history = history
@@ -150,7 +159,7 @@ class RegistryUser(Actor):
 
 
 class Operator(Actor):
-    """Retries each request at one master after another until it gets a final reply."""
+    """A simulated operator, which retries each request at one master after another until it gets a final reply."""
 
     def __init__(self, masters: Iterable[Address]) -> None:
         self._masters = list(masters)
@@ -197,7 +206,9 @@ class Operator(Actor):
 
 
 class Clients:
-    """Starts clients, each on its own host. Clients started after faults have ended stay idle."""
+    """The simulated clients of a cluster other than frameworks, each of which is started on its own host. Clients
+    started after faults have ended stay idle.
+    """
 
     def __init__(self, world: World, masters: Sequence[SimMaster]) -> None:
         self.asked = History()

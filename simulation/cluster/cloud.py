@@ -1,4 +1,4 @@
-"""A simulated provider of hosts, which can be slow, fail, and list late."""
+"""A simulated cloud provider of hosts, which can be slow, can fail, and can list new instances late."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from mesos_actor.simulation.world.world import World
 
 
 class Weather(msgspec.Struct):
-    """How the provider behaves. Shares are from 0 to 1."""
+    """The delays and failure rates of the simulated cloud provider. Shares are from 0 to 1."""
 
     boot_s: float = 30
     max_call_s: float = 0.5
     max_list_delay_s: float = 0
-    """Until then a new instance is neither listed nor found by a termination."""
+    """The longest time for which a new instance is neither listed nor found by a termination."""
     refused_share: float = 0
-    """Calls that fail without any effect."""
+    """The share of the calls that fail without any effect."""
     unanswered_share: float = 0
-    """Calls that have their effect, and fail all the same."""
+    """The share of the calls that take effect, and still report a failure."""
     dead_share: float = 0
-    """Instances that never boot."""
+    """The share of the instances that never boot."""
     life_s: float | None = None
     """If set, each instance dies this long after its boot, as with a bad image."""
     capacity: int | None = None
@@ -38,7 +38,7 @@ class Weather(msgspec.Struct):
 
 
 class Instance(msgspec.Struct, eq=False):
-    """A machine that costs money from `since_us` until `ended_us`."""
+    """A simulated cloud instance, which costs money from `since_us` until `ended_us`."""
 
     name: str
     cluster_id: str
@@ -52,13 +52,15 @@ class Instance(msgspec.Struct, eq=False):
 
 
 class SimCloud:
-    """Like a careless operator's commands, it lists and terminates the instances of any cluster."""
+    """A simulated cloud provider. Like a careless operator's commands, it lists and terminates the instances of any
+    cluster.
+    """
 
     def __init__(self, world: World, boot: Callable[[Instance], SimAgent]) -> None:
         self.weather = Weather()
         self.rng = random.Random(0)
         self.instances: list[Instance] = []
-        """All that there have been."""
+        """All instances that have ever been launched."""
         self.running: dict[str, Instance] = {}
         self.listeners: list[Callable[[CallProvider], None]] = []
         """Called just before a launch or a termination takes effect."""
@@ -66,7 +68,7 @@ class SimCloud:
         self._boot = boot
 
     def call(self, call: CallProvider, reply: Callable[[ProviderAnswer], None]) -> None:
-        """Take a call, which goes on if its master dies."""
+        """Start a call to the provider. The call continues if its master dies."""
         left_us = call.deadline_us - self._schedule.now_us
         delay_us = self._draw_us(self.weather.max_call_s)
         if delay_us >= left_us:
@@ -126,7 +128,7 @@ class SimCloud:
 
 
 class FakeProviders(BasePort):
-    """A master's port `providers`."""
+    """A simulated master's port `providers`, which passes calls to the simulated cloud."""
 
     def __init__(self, cloud: SimCloud) -> None:
         self._cloud = cloud
@@ -139,4 +141,4 @@ class FakeProviders(BasePort):
             self._cloud.call(message, reply)
 
     def close(self) -> None:
-        """Calls go on."""
+        """Do nothing: calls in progress continue."""

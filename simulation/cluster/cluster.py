@@ -59,6 +59,7 @@ from mesos_actor.simulation.world.world import InvariantViolation, NotReached, W
 F = TypeVar("F", bound=Framework)
 
 MAX_MASTERS = 7
+"""The most masters that a simulated cluster can have."""
 LAST_WORDS_S = 1
 """Time allowed for the last messages to arrive after all work has ended."""
 MAX_UNREST = 6
@@ -107,7 +108,7 @@ class SimCluster:
         self.read_record: Callable[[], Record] = lambda: Record(end_s=self.now_s)
         """Returns what the judge knows of the run so far. It is empty in a cluster without invariants."""
         self.tolerates_unfit_jobs = False
-        """Set it in a test that submits a job which can never start, on purpose."""
+        """Whether a job that can never start is allowed. Set this in a test that submits such a job on purpose."""
         self.tolerates_slowness = False
         """Whether a failure of the grade *slow* is only noted in `slowness`, so that the run goes on."""
         self.slowness: dict[str, str] = {}
@@ -544,11 +545,11 @@ class SimCluster:
 
 
 class UnfitJob(InvariantViolation):
-    """A job of the test can never start, so the test shows nothing about that job."""
+    """The error for a test's job that can never start, so that the test shows nothing about that job."""
 
 
 class BrokenPromise(InvariantViolation):
-    """The cluster has broken one of the promises of docs/reference/promises.md.
+    """The error for a simulated cluster that has broken one of the promises of docs/reference/promises.md.
 
     Args:
         breach: Which promise, when, and how.

@@ -1,4 +1,6 @@
-"""Tells hypothesis what the author's code has met in an example, for its statistics and to steer its search."""
+"""Reports to hypothesis which events the user's scheduler or executor has met in an example, for its statistics and to
+steer its search.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +49,7 @@ RARITY = {
     "executor": {"on_disconnected": 1, "agent's return": 2, "on_kill": 2, "on_shutdown": 1},
     "actor": {"its own restart": 2, "ActorCrashed": 1, "NotDelivered": 2, "OutcomeUnknown": 2},
 }
-"""What each kind of code can meet, and how much that adds to an example's score."""
+"""The events that each kind of code can meet, and how much each adds to an example's score."""
 _EVICTIONS = {DRAIN: "task drained", PREEMPTION: "task preempted"}
 
 

@@ -1,4 +1,6 @@
-"""Carries out the faults in which other people take a task away, by the requests that those people would send."""
+"""Injects evictions: faults in which an operator or another team takes a task away, by the requests that they would
+really send.
+"""
 
 from __future__ import annotations
 

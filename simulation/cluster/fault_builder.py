@@ -18,10 +18,10 @@ from mesos_actor.simulation.world.plan import SeededPlan, with_hosts
 from mesos_actor.simulation.world.world import World
 
 Who = str | Host | SimMaster | SimAgent | SimFramework | Framework
-"""A host's name, `master-0` or `master0`, or what runs on it."""
+"""A host in a fault: its name, such as `master-0` or `master0`, or the simulated master, agent or framework on it."""
 
 _TO_COME = re.compile(r"agent\d+|framework\d+|agent\d+-executor\d+")
-"""Hosts that may start later."""
+"""The names of hosts that may start later."""
 _AGENT = re.compile(r"agent\d+")
 _ENDING = (faults.Crash, faults.Stop, faults.FullDisk, faults.DieAtSync, faults.FailSync)
 
@@ -35,7 +35,8 @@ def host_name(spelling: str, *, has_one_master: bool) -> str:
 
 
 class Faults:
-    """Adds faults to the plan of a running cluster. Times are virtual seconds since the start; counts start at 0.
+    """The API with which a test adds faults to the plan of a running simulated cluster. Times are virtual seconds since
+    the start; counts start at 0.
 
     Every method raises ConfigError, with a suggested fix, for an unknown host, a time in the past, or a position that
     already has a fault. During a replay nothing is added.

@@ -28,6 +28,7 @@ else:
     F_co = TypeVar("F_co", bound=Framework, covariant=True)  # `default` needs Python 3.13
 
 DELIVERY_BOUND_S = 600
+"""The most virtual time that `deliver` waits for a framework to handle a value."""
 RECORDED = (
     "on_start",
     "on_registered",
@@ -40,10 +41,13 @@ RECORDED = (
     "on_executor_lost",
     "on_error",
 )
+"""The callbacks of a framework whose calls are logged."""
 
 
 class SimFramework(Generic[F_co]):
-    """A framework and its host. Each process creates a new framework instance; `framework` is the latest."""
+    """A framework on its own simulated host. Each process creates a new framework instance; `framework` is
+    the latest.
+    """
 
     def __init__(
         self,

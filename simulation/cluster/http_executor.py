@@ -18,18 +18,24 @@ from mesos_actor.simulation.world.http import Exchange, FakeHttp
 from mesos_actor.simulation.world.schedule import Schedule
 
 PROGRAM = "http-executor"
+"""The command that starts an `HttpExecutor`."""
 STEP_US = 100_000
+"""The interval between two steps of a simulated executor."""
 TASK_STEPS = 20
-"""A task finishes after this many steps."""
+"""The number of an executor's steps after which a task finishes."""
 NATIVE_PROGRAM = "native-executor"
+"""The command that starts a `NativeExecutor`."""
 IP = "127.0.0.1"
+"""The IP address of every simulated native executor."""
 EVENTS = {"RunTask": "LAUNCH", "KillTask": "KILL", "StatusUpdateAcknowledgement": "ACKNOWLEDGED"}
+"""The name of a message to a native driver -> the matching event of the HTTP API."""
 
 
 class HttpExecutor:
-    """Follows Mesos' docs/executor-http-api.md: subscribes again after a disconnection, with its unacknowledged tasks
-    and updates. `server` returns the agent's server, or None while the agent is down. Each launch is appended to
-    `launched`."""
+    """A simulated executor of Mesos' HTTP API. It follows Mesos' docs/executor-http-api.md: after a disconnection it
+    subscribes again, with its unacknowledged tasks and updates. `server` returns the agent's server, or None while the
+    agent is down. Each launch is appended to `launched`.
+    """
 
     def __init__(
         self,
@@ -116,7 +122,9 @@ class HttpExecutor:
 
 
 class NativeExecutor(HttpExecutor):
-    """Follows Mesos' src/exec/exec.cpp: registers once, and again only when the agent asks for that."""
+    """A simulated executor that uses Mesos' native driver. It follows Mesos' src/exec/exec.cpp: it registers once, and
+    again only at the agent's request.
+    """
 
     _has_registered = False
 

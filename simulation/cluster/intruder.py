@@ -60,20 +60,25 @@ from mesos_actor.simulation.cluster.masters import SimMaster, registry_of
 from mesos_actor.simulation.world.world import World
 
 INTRUDER = Principal("intruder")
+"""The principal of the hostile client."""
 MARK = "intruded"
+"""The marker in the names and ids that the hostile client sends."""
 MARK_BYTES = MARK.encode()
+"""The marker in the binary data that the hostile client sends."""
 MARK_NUMBER = 66_666
-"""The marker: a grace period in milliseconds, or a weight in thousandths, that no other client uses."""
+"""The marker in numbers: a grace period in milliseconds, or a weight in thousandths, that no other client uses."""
 KNOWN = 20
 """Number of ids remembered per kind, and of messages remembered for replay."""
 REPEATS = 0.2
 """Probability of resending an earlier message out of order."""
 QUESTIONS = ("frameworks", "tasks", "offers", "agents")
+"""The queries from which the hostile client learns other users' ids."""
 
 
 class Intruder:
-    """The hostile client. It is a port, so it can send at any time: periodically, and during a framework's
-    admission."""
+    """A simulated hostile client, which sends requests with other users' ids. It is a port, so it can send at any time:
+    periodically, and during a framework's admission.
+    """
 
     def __init__(self, world: World, masters: Iterable[SimMaster], pace_us: int) -> None:
         self.resting = False

@@ -39,8 +39,9 @@ from mesos_actor.simulation.world.world import World
 
 T = TypeVar("T")
 OTHER_KINDS = load_schedulers()
+"""The kind of a job -> the factory of its scheduler, for the kinds that features add."""
 WORK_US = 2_000
-"""The time before each use of the database, and again before its result. A crash may fall into either."""
+"""The delay before each use of the history's database, and again before its result. A crash may fall into either."""
 
 
 def registry_of(master: Address) -> Address:
@@ -49,14 +50,16 @@ def registry_of(master: Address) -> Address:
 
 
 class SimRestore(NamedTuple):
-    """When a backup was made, and when it was imported."""
+    """The times at which a simulated master's backup was made and imported."""
 
     backup_us: int
     imported_us: int
 
 
 class SimDatabase:
-    """Implements the `Database` of the history port. Create another one to wipe the disk."""
+    """A simulated master's history database, which implements the history port's `Database`. Create another one to wipe
+    the disk.
+    """
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -92,7 +95,9 @@ class SimDatabase:
 
 
 class SimSchedulerProcesses(BasePort):
-    """The scheduler processes of the master on `master`. They share its clock, and end with its process."""
+    """The simulated child processes in which the master on `master` runs the jobs' schedulers. They share its clock,
+    and end with its process.
+    """
 
     def __init__(self, world: World, master: Host) -> None:
         self.running: dict[str, Host] = {}
@@ -143,8 +148,9 @@ class SimSchedulerProcesses(BasePort):
 
 
 class SimMaster:
-    """A machine with a master and its replica of the registry: `host` is the process, `host.files` the replica's
-    disk."""
+    """A simulated machine with a master and its replica of the registry. `host` is the process, and `host.files` is the
+    replica's disk.
+    """
 
     def __init__(
         self, world: World, name: str, number: int, count: int, make: Callable[[], Master], settings: NodeSettings
@@ -170,7 +176,7 @@ class SimMaster:
         self.host.when_down = lambda _kind: self.schedulers.close()
         self.host.spawn("master", make)
         self.results = SimDatabase(self.host)
-        """What leaving hosts have saved here."""
+        """The results that leaving hosts have saved on this master."""
         self.wipes = 0
         self.restores: list[SimRestore] = []
         """The backups that it has imported."""
@@ -285,7 +291,7 @@ class SimMaster:
         return (actor := self.running) is not None and actor.leading
 
     def crash(self) -> None:
-        """kill -9."""
+        """Kill the master with SIGKILL."""
         self.host.crash()
 
     def start(self) -> None:
@@ -293,7 +299,7 @@ class SimMaster:
         self.host.start()
 
     def stop(self) -> None:
-        """SIGTERM."""
+        """Stop the master with SIGTERM."""
         self.host.stop()
 
     def wipe(self) -> None:

@@ -1,4 +1,5 @@
-"""The nemesis (Jepsen's word): watches a running cluster, and draws faults for what it sees.
+"""The nemesis (Jepsen's word): a fault injector that watches a running simulated cluster, and draws random faults for
+the events that it sees.
 
 A list of faults that is drawn beforehand knows neither the hosts nor the moments that matter. So each fault here is
 drawn at an **occasion**, and strikes at once:
@@ -41,24 +42,35 @@ ARMING_CHANCE: dict[HostKind, float] = {
     "executor": 0.15,
     "program": 0.2,
 }
-"""Of a sort of occasion on each kind of host. An author's code runs on the last three, and masters have many sorts."""
+"""The probability that a sort of occasion is armed with a fault, by the kind of host. An author's code runs on the last
+three, and masters have many sorts.
+"""
 INTENSITIES = (0.3, 0.6, 1.0)
-"""Each run scales those chances by one of these. A gentle run has faults left for its later part."""
+"""The factors by one of which each run scales ARMING_CHANCE. A gentle run has faults left for its later part."""
 LAUNCH_CHANCE = 0.4
+"""The probability that container launches are armed with a fault."""
 REARMING_CHANCE = 0.4
+"""The probability that a sort of occasion is armed again after its fault has struck."""
 MAX_NTH = 24
+"""The latest occurrence of an occasion for which a fault is armed."""
 MEAN_GAPS_S = (4, 12, 40)
-"""Each run takes one of these as the mean time between its random times."""
+"""The choices for a run's mean time between two faults at random times."""
 SHORT_US = (50_000, 300_000, SECOND_US)
-"""Outages that no timeout notices."""
+"""The durations of outages that are too short for any timeout."""
 LATE_US = (10_000, 200_000, 2 * SECOND_US)
+"""The choices for the delay of a late message or a slow sync."""
 ALL_WRITES = 1_000
+"""A value of `keep_unsynced` with which all unsynced writes survive a crash."""
 MAX_EVICTIONS = 3
+"""The most evictions in one run."""
 EVICTION_DELAYS_US = (1, 20_000, 300_000, 2 * SECOND_US)
+"""The choices for the time from a task's start until an eviction."""
 EVICTION_LENGTHS_US = (3 * SECOND_US, 10 * SECOND_US)
+"""The choices for the duration of an eviction."""
 NOTICES_US = (0, 2 * SECOND_US, 10 * SECOND_US)
+"""The choices for the time from the announcement of a maintenance until its drain."""
 MAINTENANCE_LENGTHS_US = (3 * SECOND_US, 20 * SECOND_US, 40 * SECOND_US)
-"""The first ends while a framework still moves its work."""
+"""The choices for the duration of a maintenance. The shortest ends while a framework still moves its work."""
 
 _OF_MESSAGES = ("drop", "drop", "duplicate", "delay", "reorder")
 _OF_ANY_HOST: dict[str, float] = {"cut": 1, "isolate": 2, "stall": 1, "break": 1, "pause": 1, "clock": 0.3}
@@ -69,11 +81,13 @@ _WEIGHTS: dict[HostKind, dict[str, float]] = {
     "executor": {"crash": 6, "pause": 2, "break": 1},
     "program": _OF_ANY_HOST,
 }
-"""What can befall each kind of host, and how often. Crashes lead, because they make programs forget."""
+"""The faults that can strike each kind of host, with their weights. Crashes weigh most, because they make programs lose
+state.
+"""
 
 
 class Nemesis:
-    """Carries out one `RandomFaults` on a cluster."""
+    """A fault injector that draws and injects the faults of one `RandomFaults` while a simulated cluster runs."""
 
     def __init__(self, sim: SimCluster, request: RandomFaults) -> None:
         self._sim = sim

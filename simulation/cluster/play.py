@@ -41,8 +41,10 @@ if TYPE_CHECKING:
 
 
 class Play:
-    """Runs each step of a workload when it is due. Created by `SimCluster.play`. Raises ConfigError for a transfer to a
-    master that does not exist, and InvalidInput for an invalid job file."""
+    """The player of a workload, which runs each step on a simulated cluster when the step is due. Created by
+    `SimCluster.play`. Raises ConfigError for a transfer to a master that does not exist, and InvalidInput for an
+    invalid job file.
+    """
 
     def __init__(self, sim: Stage, work: Iterable[AnyStep]) -> None:
         self._sim = sim

@@ -23,7 +23,7 @@ from mesos_actor.simulation.world.health import Spell
 
 
 class Hosts:
-    """What one workload does to the hosts."""
+    """The player of those steps of a workload that add, drain and end simulated hosts."""
 
     def __init__(self, sim: Stage) -> None:
         self._sim = sim

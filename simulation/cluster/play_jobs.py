@@ -27,19 +27,19 @@ from mesos_actor.simulation.cluster.stage import Stage
 
 
 class PlayedJob:
-    """A job of a workload."""
+    """A job that a workload has submitted to a simulated cluster, or runs attached."""
 
     def __init__(self, step: workload.RunJob) -> None:
         self.step = step
         self.program: SimFramework | None = None
-        """Set if it is attached."""
+        """The program that runs the job's scheduler, if the job is attached."""
         self.submission: OperationId | None = None
-        """Set if it is not."""
+        """The job's submission, if the job is not attached."""
         self.is_removed = False
 
 
 class Jobs:
-    """The jobs of one workload."""
+    """The player of those steps of a workload that submit jobs and send them requests."""
 
     def __init__(self, sim: Stage) -> None:
         self._sim = sim

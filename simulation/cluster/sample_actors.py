@@ -1,4 +1,6 @@
-"""A program for workloads, which calls three generations of actors and checks what they have persisted."""
+"""A sample program for simulated workloads, which calls an actor, its child and its grandchild, and checks what they
+have persisted.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +21,17 @@ from mesos_actor.simulation.cluster.workload import UseActors
 from mesos_actor.simulation.world.world import InvariantViolation
 
 PACE_US = SECOND_US // 2
+"""The pause between two steps of the program."""
 PATIENCE_S = 3_600.0
-"""Longer than any trial, so that a request without an answer shows as a lack of progress."""
+"""The timeout of a request. It is longer than any trial, so that a request without an answer shows as a lack of
+progress.
+"""
 PASSING_REFUSALS = ("master takes nothing new", "master can keep nothing now")
-"""A new cluster's leader has not heard from every master yet, or its disk is full."""
+"""The texts of temporary refusals: a new cluster's leader has not heard from every master yet, or its disk is full."""
 
 
 class Ancestor(Actor):
-    """Keeps a durable list of numbers, and has a line of `descendants`."""
+    """A sample actor that keeps a durable list of numbers, and has a chain of `descendants` child actors."""
 
     def __init__(self, descendants: int, shared: bool) -> None:
         self._descendants = descendants
@@ -58,7 +63,9 @@ class Ancestor(Actor):
 
 
 class ActorUser(SimProgram):
-    """Carries out `step`. It is driven by the simulation's own events, so it never runs the simulation to wait."""
+    """A simulated program that calls users' actors, as the workload step `step` specifies. It is driven by the
+    simulation's own events, so it never runs the simulation to wait.
+    """
 
     def __init__(self, actors: SimActors, masters: Sequence[Address], step: UseActors) -> None:
         super().__init__(actors, masters, NamespaceSpec(f"sample{len(actors.programs)}"), "ada")

@@ -29,20 +29,29 @@ from mesos_actor.protocol.validation.mounts import mount_of
 JOB = "JOB"
 """The environment variable with the job's id, by which invariants recognize its commands."""
 NEXT = "next"
+"""The name of the timer for the next submission."""
 COMMANDS = (("sleep", "0.2"), ("sleep", "3"), ("sleep", "8"), ("false",), ("echo", "words"), ("no-such-program",))
+"""The choices for a random job's command."""
 SIGCONT = 18
+"""Linux's number of the signal SIGCONT."""
 HOLDING_S = 30
+"""The time after which an `OfferHolder` stops."""
 GANG_SHARE = 0.15
+"""The probability that a random submission is a gang."""
 TASK = Resources.of(cpus=0.1, mem=32)
+"""The resources of each task of a `Reserver`."""
 PIECE = Resources.of(mem=8, disk=16)
+"""The resources that a `Reserver` reserves in one operation."""
 MAX_RESERVED_MILLI = 256_000
-"""It reserves no more disk of an offer than this, so that the other frameworks can finish."""
+"""The most disk of an offer that a `Reserver` reserves, so that the other frameworks can finish."""
 ONE_CPU = Resources.of(cpus=1, mem=64)
+"""The resources of a command task of `SampleFramework`."""
 HALF_CPU = Resources.of(cpus=0.5, mem=32)
+"""The resources of an executor of `SampleFramework`, and of each task in such an executor."""
 
 
 class CommandRecord:
-    """All that the listener of one job was told."""
+    """A record of all notifications that the listener of one job of `Commands` has received."""
 
     def __init__(self) -> None:
         self.states: list[CommandState] = []
@@ -64,8 +73,9 @@ class CommandRecord:
 
 
 class CommandUser(CommandScheduler):
-    """Submits `count` random jobs, about one a second, and then closes without killing them. With `count` None it does
-    only what a test asks for."""
+    """A simulated program that submits `count` random jobs through `Commands`, about one a second, and then closes
+    without killing them. With `count` None it does only what a test asks for.
+    """
 
     failover_timeout_s = 600.0
 
@@ -122,7 +132,9 @@ class CommandUser(CommandScheduler):
 
 
 class OfferHolder(Framework):
-    """Declines its first offers at once and all others late. It stops after HOLDING_S."""
+    """A sample framework that declines its first offers at once, and all later offers after a delay. It stops after
+    HOLDING_S.
+    """
 
     failover_timeout_s = 600
 
@@ -148,7 +160,9 @@ class OfferHolder(Framework):
 
 
 class Reserver(Framework):
-    """Uses `offers` offers, then stops. It leaves its reservations and volumes behind, and kills its tasks."""
+    """A sample framework that makes random reservations and volumes from `offers` offers, and then stops. It leaves its
+    reservations and volumes behind, and kills its tasks.
+    """
 
     failover_timeout_s = 600
 
@@ -204,7 +218,7 @@ def has_failed(state: TaskState) -> bool:
 
 
 class Worker(Executor):
-    """Runs a task until it is told `end` by a message, and stops itself when it has none left."""
+    """A sample executor that runs a task until it gets the message `end`, and stops itself when it has no task left."""
 
     def on_launch(self, task: Task) -> None:
         self.update(task.task_id, TaskState.RUNNING)
@@ -223,8 +237,9 @@ def worker(executor_id: str, quits: bool = False) -> ExecutorInfo:
 
 
 class SampleFramework(BuiltInFramework):
-    """Performs each framework operation, retrying until it succeeds, then stops. After a restart it starts over and
-    kills the tasks of the previous process."""
+    """A sample framework that performs each operation of the framework API, retries until the operation succeeds, and
+    then stops. After a restart it starts over and kills the tasks of the previous process.
+    """
 
     failover_timeout_s = 600
     NUDGE_S = 2.0

@@ -1,4 +1,4 @@
-"""What the steps of a workload may use of a simulated cluster."""
+"""The interface of a simulated cluster that the steps of a workload use."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Stage(Protocol):
-    """Implemented and documented by SimCluster."""
+    """The part of `SimCluster`'s interface that the steps of a workload use. `SimCluster` documents the members."""
 
     world: World
     masters: list[SimMaster]

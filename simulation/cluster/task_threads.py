@@ -18,11 +18,13 @@ from mesos_actor.simulation.world.guards import NondeterminismError, unguarded
 from mesos_actor.simulation.world.host import Host
 
 MAX_TURN_S = 300.0
-"""In real time. A thread that waits for another, which cannot run meanwhile, must not hang the test."""
+"""The longest turn of a task's thread, in real time. A thread that waits for another, which cannot run meanwhile, must
+not hang the test.
+"""
 
 
 class SimCallbackHost(QuietHost):
-    """The `CallbackHost` of the driver that has `mailbox` on `host`."""
+    """The simulated `CallbackHost`, which wakes the driver that has `mailbox` on `host`, and runs its task threads."""
 
     def __init__(self, host: Host, mailbox: str) -> None:
         self._host = host

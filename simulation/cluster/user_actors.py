@@ -1,4 +1,6 @@
-"""Users' actors on a simulated cluster: their workers, the lane between them, and programs that call them."""
+"""Users' actors on a simulated cluster: their workers, the direct links (the lane) between workers, and programs that
+call the actors.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +39,9 @@ from mesos_actor.simulation.world.host import Host
 from mesos_actor.simulation.world.world import NotReached, World
 
 LANE = "lane"
+"""The name of the port that sends and receives the frames of direct links."""
 ACCEPTS: Mapping[type[Message], Sender] = {LaneFrame: Sender.ANYBODY}
+"""The messages that the port of the direct links accepts, and from whom."""
 BLOCKING_US = 10_000
 """The virtual duration of every blocking function."""
 ANSWER_S = 300.0
@@ -45,7 +49,8 @@ ANSWER_S = 300.0
 
 
 class SimLane:
-    """The port through which a process on `machine` sends frames. A partition between two machines also stops them.
+    """The simulated port through which a process on `machine` sends frames directly to the workers of users' actors. A
+    partition between two machines also stops these frames. A partition between two machines also stops them.
 
     `on_frame` gets the sender's node and the message, and posts an event for the actor `mailbox`.
     """
@@ -144,7 +149,7 @@ class _Platform(SimLane):
 
 
 class SimActors:
-    """All workers and programs of a cluster."""
+    """The collection of all workers of users' actors in a simulated cluster, and of all programs that call them."""
 
     def __init__(self, world: World, executors: SimExecutors) -> None:
         self.world = world
@@ -179,7 +184,9 @@ class SimActors:
 
 
 class SimAnswer(Promise):
-    """An `Answer` whose `result` runs the simulation until the call has ended."""
+    """The future (`Answer`) of a call to a simulated actor. Its `result` runs the simulation until the call
+    has ended.
+    """
 
     __slots__ = ("_world",)
 
@@ -203,7 +210,9 @@ class SimAnswer(Promise):
 
 
 class SimProgram(BaseCluster):
-    """The `Cluster` of a simulated program, which runs on `host`. Its methods run the simulation while they wait."""
+    """The `Cluster` through which a simulated program on `host` starts and calls users' actors. Its methods run the
+    simulation while they wait.
+    """
 
     def __init__(self, actors: SimActors, masters: Sequence[Address], spec: NamespaceSpec, principal: str) -> None:
         self.host = host = actors.world.add_host(f"program{len(actors.programs)}", principal=principal)

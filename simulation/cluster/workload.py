@@ -19,13 +19,14 @@ from mesos_actor.protocol.messages.quotas import Quota
 
 
 class Step(msgspec.Struct, frozen=True, tag_field="do", tag=lambda name: name.lower(), forbid_unknown_fields=True):
-    """Base class of steps. A step runs `at_us` after the start of the simulation."""
+    """The base class of the steps of a simulated workload. A step runs `at_us` after the start of the simulation."""
 
     at_us: int
 
 
 class RunJob(Step, frozen=True):
-    """A user applies a job file: a batch, a service or a cron job. Services and cron jobs are removed when faults end.
+    """A workload step in which a user applies a job file: a batch, a service or a cron job. Services and cron jobs are
+    removed when faults end.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -48,7 +49,8 @@ class RunJob(Step, frozen=True):
 
 
 class OrderJob(Step, frozen=True):
-    """The owner of a job sends it a request, as the commands `apply`, `service scale`, `update` and `requeue` do.
+    """A workload step in which the owner of a job sends it a request, as the commands `apply`, `service scale`,
+    `update` and `requeue` do.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -62,7 +64,7 @@ class OrderJob(Step, frozen=True):
 
 
 class CancelJob(Step, frozen=True):
-    """The owner of a job cancels it.
+    """A workload step in which the owner of a job cancels it.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -73,7 +75,7 @@ class CancelJob(Step, frozen=True):
 
 
 class CrashTask(Step, frozen=True):
-    """One running process of a job dies of SIGSEGV.
+    """A workload step in which one running process of a job dies of SIGSEGV.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -84,7 +86,7 @@ class CrashTask(Step, frozen=True):
 
 
 class SetLoad(Step, frozen=True):
-    """From now on, each service that scales by itself reads this number.
+    """A workload step that sets the load which each autoscaling service reads from then on.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -95,7 +97,7 @@ class SetLoad(Step, frozen=True):
 
 
 class ApplyPool(Step, frozen=True):
-    """An operator applies a pool's file. The pool is removed when faults end.
+    """A workload step in which an operator applies a pool's file. The pool is removed when faults end.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -106,7 +108,7 @@ class ApplyPool(Step, frozen=True):
 
 
 class RemovePool(Step, frozen=True):
-    """An operator removes the workload's pools.
+    """A workload step in which an operator removes the workload's pools.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -114,7 +116,7 @@ class RemovePool(Step, frozen=True):
 
 
 class MoveVolume(Step, frozen=True):
-    """An operator moves a volume, if a running agent has it.
+    """A workload step in which an operator moves a volume, if a running agent has it.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -127,7 +129,7 @@ class MoveVolume(Step, frozen=True):
 
 
 class ReserveResources(Step, frozen=True):
-    """An operator reserves cpus of one agent for a role, if they are free.
+    """A workload step in which an operator reserves cpus of one agent for a role, if they are free.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -142,7 +144,7 @@ class ReserveResources(Step, frozen=True):
 
 
 class SetWeather(Step, frozen=True):
-    """The provider of the pools changes its behaviour until faults end.
+    """A workload step in which the simulated cloud provider of the pools changes its failure rates until faults end.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -159,7 +161,7 @@ class SetWeather(Step, frozen=True):
 
 
 class EndHost(Step, frozen=True):
-    """A provider takes back one of the ephemeral hosts, as with a spot instance.
+    """A workload step in which a provider takes back one of the ephemeral hosts, as with a spot instance.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -170,7 +172,7 @@ class EndHost(Step, frozen=True):
 
 
 class SetTimeLimit(Step, frozen=True):
-    """An operator sets the time limits of a role.
+    """A workload step in which an operator sets the time limits of a role.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -185,7 +187,7 @@ class SetTimeLimit(Step, frozen=True):
 
 
 class PlanMaintenance(Step, frozen=True):
-    """An operator announces that a host will be away.
+    """A workload step in which an operator announces that a host will be away.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -200,7 +202,7 @@ class PlanMaintenance(Step, frozen=True):
 
 
 class AskStatus(Step, frozen=True):
-    """An operator runs `mesos-actor status`. The judge gets the problems that it shows.
+    """A workload step in which an operator runs `mesos-actor status`. The judge gets the problems that it shows.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -208,7 +210,7 @@ class AskStatus(Step, frozen=True):
 
 
 class LookAround(Step, frozen=True):
-    """A user reads all of the cluster's lists, and asks `why` about each job and host.
+    """A workload step in which a user reads all of the cluster's lists, and asks `why` about each job and host.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -219,7 +221,8 @@ class LookAround(Step, frozen=True):
 
 
 class ShowJob(Step, frozen=True):
-    """The owner of a job reads its report and its definition. The run fails if the report claims too much.
+    """A workload step in which the owner of a job reads its report and its definition. The run fails if the report
+    claims too much.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -230,7 +233,7 @@ class ShowJob(Step, frozen=True):
 
 
 class TryFile(Step, frozen=True):
-    """A user checks a job file, which may have mistakes, without applying it.
+    """A workload step in which a user checks a job file, which may have mistakes, without applying it.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -243,7 +246,8 @@ class TryFile(Step, frozen=True):
 
 
 class EnterTask(Step, frozen=True):
-    """The owner of a job opens a session in one of its tasks. The run fails if another user can do the same.
+    """A workload step in which the owner of a job opens a session in one of its tasks. The run fails if another user
+    can do the same.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -258,7 +262,7 @@ class EnterTask(Step, frozen=True):
 
 
 class RotateSecret(Step, frozen=True):
-    """An operator sets a new secret, replaces its value, and removes the secret.
+    """A workload step in which an operator sets a new secret, replaces its value, and removes the secret.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -269,7 +273,7 @@ class RotateSecret(Step, frozen=True):
 
 
 class InviteGuest(Step, frozen=True):
-    """An operator invites a new user, who joins and gets an HTTP secret.
+    """A workload step in which an operator invites a new user, who joins and gets an HTTP secret.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -280,7 +284,8 @@ class InviteGuest(Step, frozen=True):
 
 
 class Reserve(Step, frozen=True):
-    """A framework in these roles applies random resource operations to `offers` offers, and runs tasks on volumes.
+    """A workload step in which a framework in these roles applies random resource operations to `offers` offers, and
+    runs tasks on volumes.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -293,7 +298,8 @@ class Reserve(Step, frozen=True):
 
 
 class FallSick(Step, frozen=True):
-    """The health check of an agent fails for `lasts_us`. An agent without a health check notices nothing.
+    """A workload step in which the health check of an agent fails for `lasts_us`. An agent without a health check
+    notices nothing.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -308,7 +314,7 @@ class FallSick(Step, frozen=True):
 
 
 class FailProbes(Step, frozen=True):
-    """All probes of an agent fail for `lasts_us`. If `hangs`, they time out instead.
+    """A workload step in which all probes of an agent fail for `lasts_us`. If `hangs`, they time out instead.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -323,7 +329,8 @@ class FailProbes(Step, frozen=True):
 
 
 class DrainAgent(Step, frozen=True):
-    """An operator drains an agent, or only cordons it unless `evicts`, and uncordons it after `lasts_us`.
+    """A workload step in which an operator drains an agent, or only cordons it unless `evicts`, and uncordons it after
+    `lasts_us`.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -342,7 +349,8 @@ class DrainAgent(Step, frozen=True):
 
 
 class RebootHost(Step, frozen=True):
-    """An operator reboots a lasting host in order: its agent stops the tasks, and then the power goes.
+    """A workload step in which an operator reboots a lasting host in order: its agent stops the tasks, and then the
+    power goes.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -355,7 +363,8 @@ class RebootHost(Step, frozen=True):
 
 
 class DoChores(Step, frozen=True):
-    """A framework that uses everything: custom executors, messages, kills, reconciliation, files, demand.
+    """A workload step in which a sample framework uses the whole framework API: custom executors, messages, kills,
+    reconciliation, files and demand.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -363,7 +372,7 @@ class DoChores(Step, frozen=True):
 
 
 class HoldOffers(Step, frozen=True):
-    """For 30 s, a framework holds its offers before it declines them.
+    """A workload step in which, for 30 s, a framework holds its offers before it declines them.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -378,7 +387,7 @@ class HoldOffers(Step, frozen=True):
 
 
 class RunCommands(Step, frozen=True):
-    """A program starts `jobs` random commands through `Commands`, about one a second.
+    """A workload step in which a program starts `jobs` random commands through `Commands`, about one a second.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -389,8 +398,8 @@ class RunCommands(Step, frozen=True):
 
 
 class UseActors(Step, frozen=True):
-    """A program makes `calls` calls, about three a second, to an actor with a child and a grandchild, and lets some of
-    the three crash. If `shared`, they may share a worker.
+    """A workload step in which a program makes `calls` calls, about three a second, to an actor with a child and a
+    grandchild, and lets some of the three crash. If `shared`, they may share a worker.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -403,7 +412,8 @@ class UseActors(Step, frozen=True):
 
 
 class Sbatch(Step, frozen=True):
-    """A user submits a Slurm job. The user cancels it if it can never start, and releases it when faults end.
+    """A workload step in which a user submits a Slurm job. The user cancels it if it can never start, and releases it
+    when faults end.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -436,7 +446,7 @@ class Sbatch(Step, frozen=True):
 
 
 class OrderSlurmJob(Step, frozen=True):
-    """The owner of a Slurm job runs `scancel`, `scontrol requeue` or `scontrol release`.
+    """A workload step in which the owner of a Slurm job runs `scancel`, `scontrol requeue` or `scontrol release`.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -451,7 +461,8 @@ class OrderSlurmJob(Step, frozen=True):
 
 
 class KeepSchedule(Step, frozen=True):
-    """A user applies a cron job, and checks the times of its runs. The job is removed when faults end.
+    """A workload step in which a user applies a cron job, and checks the times of its runs. The job is removed when
+    faults end.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -478,7 +489,8 @@ class KeepSchedule(Step, frozen=True):
 
 
 class MakeCalls(Step, frozen=True):
-    """A program sends bursts of random calls through a `ClusterExecutor`, about one burst in two seconds.
+    """A workload step in which a program sends bursts of random calls through a `ClusterExecutor`, about one burst in
+    two seconds.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -497,7 +509,8 @@ class MakeCalls(Step, frozen=True):
 
 
 class UseMesosApi(Step, frozen=True):
-    """A framework runs random tasks through Mesos' HTTP API. Its gateways' hosts are `gateway0` and `gateway1`.
+    """A workload step in which a framework runs random tasks through Mesos' HTTP API. Its gateways' hosts are
+    `gateway0` and `gateway1`.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -512,8 +525,8 @@ class UseMesosApi(Step, frozen=True):
 
 
 class RunGuest(Step, frozen=True):
-    """A framework that declares no demand launches as many equal tasks as it is offered capacity for, until the faults
-    end.
+    """A workload step in which a framework that declares no demand launches as many equal tasks as it is offered
+    capacity for, until the faults end.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -541,7 +554,7 @@ class RunGuest(Step, frozen=True):
 
 
 class AddAgent(Step, frozen=True):
-    """One more machine.
+    """A workload step in which one more machine with an agent joins the simulated cluster.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -554,7 +567,7 @@ class AddAgent(Step, frozen=True):
 
 
 class KillTask(Step, frozen=True):
-    """An operator kills one of the live tasks.
+    """A workload step in which an operator kills one of the live tasks.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -565,7 +578,7 @@ class KillTask(Step, frozen=True):
 
 
 class MarkGone(Step, frozen=True):
-    """An operator marks an agent gone. It must not come back.
+    """A workload step in which an operator marks an agent as gone. The agent must not come back.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -576,7 +589,7 @@ class MarkGone(Step, frozen=True):
 
 
 class Weigh(Step, frozen=True):
-    """An operator changes the weight of a role.
+    """A workload step in which an operator changes the weight of a role.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -589,7 +602,7 @@ class Weigh(Step, frozen=True):
 
 
 class SetSecret(Step, frozen=True):
-    """An operator gives a role a secret.
+    """A workload step in which an operator gives a role a secret.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -602,7 +615,8 @@ class SetSecret(Step, frozen=True):
 
 
 class FormTeam(Step, frozen=True):
-    """An operator gives a role to some users. From then on, a user outside all teams can run nothing.
+    """A workload step in which an operator gives a role to some users. From then on, a user outside all teams can run
+    nothing.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -615,7 +629,7 @@ class FormTeam(Step, frozen=True):
 
 
 class SetQuota(Step, frozen=True):
-    """An operator sets a role's guarantee and limit of cpus; 0: none.
+    """A workload step in which an operator sets a role's guarantee and limit of cpus; 0: none.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -640,8 +654,8 @@ class SetQuota(Step, frozen=True):
 
 
 class Transfer(Step, frozen=True):
-    """An operator transfers leadership to the given master, or to the most up-to-date one. The old leader keeps
-    running, and its last requests may still be in flight.
+    """A workload step in which an operator transfers leadership to the given master, or to the most up-to-date one. The
+    old leader keeps running, and its last requests may still be in flight.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -652,7 +666,8 @@ class Transfer(Step, frozen=True):
 
 
 class RestoreBackup(Step, frozen=True):
-    """An operator makes a backup. Later all masters lose their disks, and are started from that backup.
+    """A workload step in which an operator makes a backup. Later all masters lose their disks, and are started from
+    that backup.
 
     Args:
         at_us: When the backup is made, in microseconds since the start. Without a leader, nothing happens.
@@ -665,7 +680,7 @@ class RestoreBackup(Step, frozen=True):
 
 
 class ReleaseRestored(Step, frozen=True):
-    """An operator runs `mesos-actor release --restored`.
+    """A workload step in which an operator runs `mesos-actor release --restored`.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -673,7 +688,7 @@ class ReleaseRestored(Step, frozen=True):
 
 
 class UseRegistry(Step, frozen=True):
-    """Start clients that write and read role weights, one call at a time, until faults end.
+    """A workload step that starts clients that write and read role weights, one call at a time, until faults end.
 
     Args:
         at_us: When, in microseconds since the start.
@@ -688,7 +703,8 @@ class UseRegistry(Step, frozen=True):
 
 
 class Intrude(Step, frozen=True):
-    """Start a hostile client with a valid key (cluster/intruder.py). It sends every `pace_us` until faults end.
+    """A workload step that starts a hostile client with a valid key (cluster/intruder.py). It sends every `pace_us`
+    until faults end.
 
     Args:
         at_us: When, in microseconds since the start.

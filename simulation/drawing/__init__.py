@@ -1,4 +1,5 @@
-"""Draws trials from seeds. `trials.py` is the entry.
+"""Generators of random trials: each turns a seed into a simulated cluster, a workload and faults. `trials.py` is the
+entry point.
 
     days.py         a busy day: a full cluster, work that lasts, and the faults of a real machine room
     job_files.py    the batches, services, cron jobs and pools of such a day

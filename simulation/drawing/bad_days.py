@@ -1,4 +1,6 @@
-"""Draws bad days for somebody's own job files: the files are applied at the start, and then faults follow."""
+"""Generates random trials with faults (bad days) for a user's own job files: the files are applied at the start, and
+then faults follow.
+"""
 
 from __future__ import annotations
 
@@ -19,19 +21,27 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
 from mesos_actor.simulation.world.faults import Crash, Timed, hosts_of
 
 LENGTH_S = 600
+"""The length of a simulated day."""
 SERVICES_UP_US = 5 * SECOND_US
+"""The time by which the services run. Jobs that need a service's volume, and the first runs of cron jobs,
+start then.
+"""
 FAULTS_S = (20, 240)
+"""The earliest and the latest time at which a fault begins."""
 FAULT_GROUPS = (
     days.cable_is_pulled,
     days.masters_restart,
     days.rolling_reboot,
     days.agents_restart,
 )
+"""The generators of faults from which a bad day draws, beside LOSSES."""
 LOSSES = (days.host_dies, days.host_dies_with_its_master)
-"""A day has at most one of these, so that it keeps its other hosts."""
+"""The generators of faults that lose a host for good. A day has at most one of them, so that it keeps its
+other hosts.
+"""
 LEFT_OUT = {"shell", "uris", "files", "item_files", "workdir", "packages", "stdout", "stderr", "output_files"}
 LEFT_OUT |= {"notify", "hold", "start_at"}
-"""What only a real process needs, and what would put a job off until after the day."""
+"""The keys that are removed from job files: those that only a real process needs, or that delay a job past the day."""
 
 
 def plan_calm_day(files: Sequence[File], machines: Sequence[Machine], task_s: float) -> Trial:

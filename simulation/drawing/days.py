@@ -1,4 +1,5 @@
-"""Draws a busy day: several users fill a small cluster with work that lasts, and the machine room has its faults.
+"""Generates a random trial called a busy day: several users fill a small simulated cluster with long-running work,
+while hosts and network fail.
 
 A day has two shifts of six minutes. People and faults act in the first half of a shift. Then the cluster is left alone
 with its services and its queue, for long enough that whatever the cluster owes must have happened. The second shift
@@ -26,19 +27,29 @@ from mesos_actor.simulation.world.schedule import START_US
 Event = TypeVar("Event", bound=AnyStep | Timed)
 
 BUSY_S = 70
-"""A shift's jobs come within this time."""
+"""The time from the start of a shift within which its jobs are submitted."""
 FAULTS_S = (15, 100)
+"""The earliest and the latest time in a shift at which a fault begins."""
 SHIFT_S = 360
+"""The length of a shift, which is half of a busy day."""
 STATUS_S = (180, 260, 350)
-"""When in a shift the operator looks at `status`."""
+"""The times in a shift at which the operator runs `status`."""
 FAILOVER_SHARE = 0.25
+"""The probability that the masters are restarted twice in a shift."""
 REBOOT_SHARE = 0.12
+"""The probability of an orderly reboot of the lasting hosts."""
 CLIENT_SHARE = 0.15
+"""The probability that a service with a port gets a client service."""
 SICKNESS_SHARE = 0.15
+"""The share of the days on which a host fails its health check."""
 SHORT_RETENTION_SHARE = 0.25
+"""The share of the days on which the cluster keeps ended tasks only briefly."""
 RANDOM_KINDS = ("crash", "stop", "cut", "isolate", "stall", "break", "pause", "full", "stuck", "sync", "launch")
-"""A lost message is left to the storms: the cluster has a quarter of an hour to notice one."""
+"""The kinds of fault that the nemesis may draw on a busy day. Lost messages are left to the storms, since the cluster
+has a quarter of an hour to notice such a loss.
+"""
 PORTABLE_FEATURES = {"time limits", "priorities", "preemptible", "order", "failures", "indexes", "services", "checks"}
+"""The features of job files that work on any cluster."""
 SERVICE_REQUESTS: tuple[instructions.AnyInstruction, ...] = (
     instructions.Restart(),
     instructions.Rollback(),
@@ -48,7 +59,9 @@ SERVICE_REQUESTS: tuple[instructions.AnyInstruction, ...] = (
     instructions.Pause(),
     instructions.Remove(),
 )
+"""The requests that an owner may send to a service."""
 CRON_REQUESTS = (instructions.Trigger(), instructions.Suspend(), instructions.Resume())
+"""The requests that an owner may send to a cron job."""
 
 
 def draw_day(seed: int) -> Trial:
@@ -159,7 +172,7 @@ def draw_reboots(dice: Dice, shape: ClusterShape) -> tuple[list[AnyStep], list[T
 
 
 def draw_time_us(dice: Dice, from_s: float, to_s: float) -> int:
-    """A time in between, in whole tenths of a second, so that a story is easy to read."""
+    """Draw a time from `from_s` to `to_s`, in whole tenths of a second, so that a failure's report is easy to read."""
     return dice.rng.randrange(round(from_s * 10), round(to_s * 10)) * SECOND_US // 10
 
 
@@ -212,7 +225,7 @@ def draw_endless_jobs(dice: Dice, within_s: float) -> Iterator[RunJob]:
 
 
 def draw_batches(dice: Dice, within_s: float, start_us: int = 0) -> Iterator[RunJob]:
-    """Draw the batches of the shift that starts then. Their times count from that start."""
+    """Draw the batches of the shift that starts at `start_us`. Their times count from that start."""
     prefix = "late" if start_us else "batch"
     names: list[str] = []
     count = dice.one_of(*dice.theme.batches)
@@ -239,7 +252,9 @@ def draw_guests(seed: int, within_s: float) -> list[RunJob]:
 
 
 def draw_requests(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[AnyStep]:
-    """Draw what owners do to their jobs in the shift that starts then, and what befalls single processes."""
+    """Draw the owners' requests to their jobs, and crashes of single processes, for the shift that starts at
+    `start_us`.
+    """
     for step in jobs:
         name = step.file["name"]
         from_s = step.at_us / SECOND_US + 5
@@ -369,13 +384,15 @@ def _agents(shape: ClusterShape) -> list[str]:
 
 
 def switch_restarts(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
-    """No lasting host reaches a master, for a time just below or well above the 25 s after which one is given up."""
+    """Draw a partition between all lasting hosts and the masters, for a time just below or well above the 25 s after
+    which a host is given up.
+    """
     lasts_us = dice.one_of(10, 35, 60, 180) * SECOND_US
     return [Isolate(agent, at_us, lasts_us) for agent in _agents(shape)]
 
 
 def cable_is_pulled(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
-    """One host is cut off."""
+    """Draw a partition that cuts one host off."""
     return [Isolate(dice.one_of(*_agents(shape)), at_us, dice.one_of(10, 35, 60) * SECOND_US)]
 
 
@@ -432,4 +449,4 @@ FAULT_GROUPS: dict[Callable[[Dice, ClusterShape, int], list[Timed]], float] = {
     agents_restart: 3,
     bad_minute: 3,
 }
-"""How often each is drawn."""
+"""The generators of a shift's faults, each with its weight in the draw."""

@@ -1,4 +1,4 @@
-"""Draws the keys that real job files have beside those that decide their scheduling, and the mistakes of a draft."""
+"""Generates random details of job files: the keys that do not affect scheduling, and the mistakes of a draft."""
 
 from __future__ import annotations
 
@@ -10,9 +10,13 @@ from typing import Any
 from mesos_actor.simulation.drawing.job_files import File
 
 SECRET = "token"
+"""The name of the secret that the drawn job files use."""
 DETAIL_CHANCE = 0.1
+"""The probability that a task gets one entry of OF_ANY_TASK."""
 CHECKPOINT_CHANCE = 0.2
+"""The probability that a small group of tasks gets a checkpoint."""
 MAX_CHECKPOINT_INSTANCES = 6
+"""The most instances of a group that gets a checkpoint."""
 OF_ANY_TASK: tuple[File, ...] = (
     {"secrets": [SECRET]},
     {"secret_env": {"TOKEN": SECRET}},
@@ -25,26 +29,35 @@ OF_ANY_TASK: tuple[File, ...] = (
     {"constraints": ["rack=~[a-c]", "hostname:UNLIKE:login.*"]},
     {"umask": "027", "rlimits": {"nofile": 1_024}, "output": "1MiB:2", "cwd": "/tmp"},
 )
+"""The sets of keys that any task may get."""
 OF_A_SWEEP: tuple[File, ...] = (
     {"uris": ["https://example.org/{/}"]},
     {"stdout": "/home/out/{/.}.%j.log", "stderr": "/home/out/%j-%a.err"},
 )
+"""The sets of keys that only a sweep over items may get."""
 ITEMS = ["in/x.csv", "in/y z.csv"]
+"""The items of a drawn sweep."""
 SHELL_TAILS = ("{} > {/.}.out", "\"{.}\" '{//}' $(basename {}) # {#}", "<<END\n{}\nEND")
+"""The endings of a sweep's shell line, with placeholders in various kinds of quoting."""
 SCALE_SOURCES: tuple[File, ...] = (
     {"http": "/stats", "json": "queues.*.length"},
     {"http": "/metrics", "metric": "waiting"},
     {"command": ["queue-length"]},
     {"command": ["queue-length"], "min": 0},
 )
+"""The choices for where an autoscaling service reads its load."""
 WRONG_VALUES: dict[type, tuple[Any, ...]] = {
     int: (-1, 0, 10**7, 1.5, "2"),
     str: ("", "two words", "{1}", "../x", "0"),
     list: ([], [""], ["two words"], [1]),
 }
-"""For a key that has a value of this type. Any key may also get one of MISTYPED_VALUES."""
+"""The type of a key's value -> wrong values that a draft may have in its place. Any key may also get one of
+MISTYPED_VALUES.
+"""
 MISTYPED_VALUES: tuple[Any, ...] = (True, 3, "yes", ["a"], {"a": 1})
+"""Values of various types, which a draft may give to any key."""
 MISPLACED_KEYS: File = {"gang": True, "instances": 2, "each": ["x"], "array": "1-3", "shell": "true", "image": "debian"}
+"""The keys, with their values, that a draft may have in the wrong table."""
 MISPLACED_KEYS |= {"every_host": True, "at_most_one": True, "warn_before": 5, "after": ["t"], "gpu_model": "a100"}
 
 

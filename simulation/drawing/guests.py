@@ -1,4 +1,6 @@
-"""Draws other people's frameworks beside a sweep that would fill the cluster, for long enough to judge the shares."""
+"""Generates a random trial in which third-party frameworks compete with a sweep that would fill the cluster, for long
+enough to check their fair shares.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +14,13 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
 from mesos_actor.simulation.world.faults import Crash
 
 TASK_S = 20
+"""The mean duration of a task of the sweep."""
 LENGTH_S = 14 * TASK_S
+"""The length of the run."""
 HOST = "cpus:4;mem:1024;disk:1024;gpus:4"
+"""The resources of each host."""
 SIZES = ("cpus:1;mem:32", "cpus:2;mem:32", "cpus:3;mem:32", "cpus:4;mem:1024", "cpus:1;mem:600", "cpus:1;mem:32;gpus:2")
+"""The choices for the resources of a third-party framework's task."""
 
 
 def draw_guest_run(seed: int) -> Trial:

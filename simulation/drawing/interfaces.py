@@ -1,4 +1,6 @@
-"""Draws a short run in which people use Slurm's commands, a cron job, calls or Mesos' HTTP API on a small cluster."""
+"""Generates a short random trial in which people use Slurm's commands, a cron job, Python calls or Mesos' HTTP API on a
+small cluster.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +15,13 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Trial
 from mesos_actor.simulation.world.faults import AnyFault, Break, Crash, Isolate, RandomFaults
 
 ARRAYS = ((), (), (0, 1, 2), (1, 2, 3, 4), (0, 2, 4))
+"""The choices for the indexes of a Slurm job's `--array`; empty for a job that is no array."""
 DEPENDENCIES = ("afterok", "afterok", "afternotok", "afterany", "aftercorr", "after")
+"""The choices for the kind of a Slurm job's `--dependency`."""
 ZONES = ("UTC", "Europe/Berlin", "Asia/Kathmandu")
-"""The last one is 5:45 ahead, so its minutes differ."""
+"""The choices for a cron job's time zone. The last is 5:45 ahead of UTC, so its minutes differ."""
 AIMED_FAULTS = ("crash", "break", "stall", "pause", "duplicate", "delay")
-"""What the nemesis draws at single messages. With these no host is lost for good, so all work can end."""
+"""The kinds of fault that the nemesis aims at single messages. They lose no host for good, so all work can end."""
 
 
 def draw_us(rng: random.Random, first_s: float, last_s: float) -> int:
@@ -104,7 +108,9 @@ def _use_mesos_api(rng: random.Random) -> Iterator[AnyStep]:
 
 
 class Interface(NamedTuple):
-    """How to draw the work of one interface, for how long faults strike, and which further hosts they may crash."""
+    """The recipe for a random trial of one interface: the generator of its workload, the duration of the faults, and
+    the further hosts that may crash.
+    """
 
     draw_work: Callable[[random.Random], Iterator[AnyStep]]
     length_s: int
@@ -117,7 +123,9 @@ INTERFACES = {
     "calls": Interface(_use_calls, 70),
     "mesos-api": Interface(_use_mesos_api, 70, ("gateway0", "gateway1")),
 }
+"""The name of an interface -> the recipe for its trials."""
 TURNS = ("slurm", "calls", "mesos-api", "slurm", "cron")
+"""The names from which a seed's interface is drawn. A repeated name is drawn more often."""
 
 
 def _draw_fault(rng: random.Random, shape: ClusterShape, interface: Interface) -> AnyFault | AnyStep:

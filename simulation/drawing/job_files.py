@@ -1,4 +1,4 @@
-"""Draws the files of batches, services, cron jobs and pools, as users would write them.
+"""Generates random files of batches, services, cron jobs and pools, as users would write them.
 
 Each key belongs to a *feature*, and each day enables only some features (swarm testing). So the few keys that a fault
 needs come together far more often than if every file could have every key. Most days also have a *theme*: a few
@@ -47,19 +47,21 @@ FEATURES = {
     "ephemeral hosts": 0.15,
     "pools": 0.25,
 }
-"""The share of the days without a theme that have each feature."""
+"""Each feature of job files -> the share of the days without a theme that enable it."""
 
 
 class Theme(NamedTuple):
-    """A kind of cluster, and what its users do. A day has one of the numbers of each tuple."""
+    """A profile for random workloads: a kind of cluster, and the features that its users rely on. A simulated day draws
+    one number from each tuple.
+    """
 
     features: set[str]
     lasting_hosts: tuple[int, ...] = (1, 2, 2, 3)
     cpus: tuple[int, ...] = (2, 2, 4)
-    """Of each lasting host."""
+    """The choices for the cpus of each lasting host."""
     batches: tuple[int, ...] = (2, 3, 4, 5)
     services: tuple[int, ...] = (1, 1, 2)
-    """If the day has that feature."""
+    """The choices for the number of services, if the day has that feature."""
     fault_counts: tuple[int, ...] = (0, 0, 1)
     one_user_share: float = 0.15
     """The share of its days on which all jobs are one user's, so that her own order decides."""
@@ -81,34 +83,44 @@ THEMES = {
     "spot hosts": Theme({"services", "ephemeral hosts"}, (0, 1), batches=(1, 2), services=(1, 2)),
     "cloud": Theme({"pools", "long tasks"}, (0, 0, 1), batches=(2, 3)),
 }
+"""The themes from which a day draws, by name."""
 NO_THEME = Theme(set(), fault_counts=(0, 0, 1, 1, 1, 2))
+"""The profile of a day without a theme."""
 THEME_SHARE = 0.85
+"""The share of the days that have a theme."""
 BESIDE_THEME = (0, 0.2, 0.6)
-"""A day with a theme multiplies the share of each other feature by one of these."""
+"""The factors by one of which a day with a theme multiplies the share of each other feature."""
 FIXED_PORT = 1_050
+"""The port that tasks request by number, so that they contend for it."""
 LICENCE = "licences"
+"""The name of the custom resource that some hosts have."""
 ENDLESS_S = 1_000_000
+"""The duration of a command that outlasts every run."""
 SERVICE_SIZES = ((1, 1), (1, 1), (2, 1), (1, 2), (2, 2), (0.5, 3), (0.25, 4), (1, 3))
-"""The cpus of an instance, and the number of instances."""
+"""The choices for a service's size: the cpus of an instance, and the number of instances."""
 GPU_WISHES: tuple[File, ...] = ({"gpu_model": "a100"}, {"gpu_mem": "16GiB"}, {"gpu_mem": "24GiB"})
-"""See GPUS_BY_RACK in runs/trial.py for what the hosts have."""
+"""The choices for the keys with which a task selects its GPUs. GPUS_BY_RACK in runs/trial.py says what the
+hosts have.
+"""
 LONG_S = 300
+"""The duration of a long task."""
 BACKLOG_S = 900
-"""The seconds of one cpu that a long array needs."""
+"""The total work of a long array, in seconds of one cpu."""
 
 
 class Owner(NamedTuple):
-    """A user, and the role in which she works."""
+    """The owner of a randomly generated job: a user, and the role in which the user works."""
 
     user: str
     role: str
 
 
 OWNERS = (Owner("ann", "a"), Owner("ann", "a"), Owner("al", "a"), Owner("bo", "b"), Owner("bo", "b"))
+"""The choices for a job's owner. A repeated owner is drawn more often."""
 
 
 class Dice:
-    """The random choices of one day."""
+    """The source of the random choices for one simulated day, with that day's theme and enabled features."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
@@ -131,7 +143,9 @@ class Dice:
         return self.rng.choice(choices)
 
     def some(self, feature: str, chance: float, **choices: Sequence[Any]) -> File:
-        """Give each of these keys, by chance, one of its values."""
+        """Return some of the given keys, each drawn with probability `chance` and with one of its values, if the day
+        has the feature.
+        """
         return {key: self.rng.choice(values) for key, values in choices.items() if self.has(feature, chance)}
 
 
@@ -174,7 +188,7 @@ def _shape(dice: Dice, name: str, seconds: float, status: int = 0) -> File:
 
 
 class _Size(NamedTuple):
-    """How much work a group is."""
+    """The amount of work in one group of tasks."""
 
     seconds: int
     instances: int

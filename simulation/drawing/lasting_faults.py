@@ -1,4 +1,5 @@
-"""Draws a small cluster with one fault that lasts: of a host, of all hosts, or of one of three masters.
+"""Generates a random trial on a small cluster with one long-lasting fault: of one host, of all hosts, or of one of
+three masters.
 
 Some work runs when the fault begins, and more comes after five minutes, when the promises hold again. Its tasks have
 images, secrets, volumes and checks more often than those of a day.
@@ -19,19 +20,27 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
 from mesos_actor.simulation.world.faults import AnyFault, Crash, Cut, FullDisk, Isolate, Pause, Slow, SlowSync, Stuck
 
 MASTERS_SHARE = 0.2
-"""Three masters cost four times as much as one, so their runs are fewer, and end with the fault."""
+"""The share of the runs with three masters. Those cost four times as much as one master, so their runs are fewer, and
+end with the fault.
+"""
 SLOW_SHARE = 0.25
 """The share of runs whose fault is slowness."""
 LATE_S = 345
-"""By this time the fault has lasted for five minutes."""
+"""The time by which the fault has lasted for five minutes."""
 SHORT_S = 420
+"""The shorter duration of a fault."""
 LONG_S = 960
-"""Longer than the longest time-out, the quarter of an hour after which a scheduler asks about all its tasks."""
+"""The longer duration of a fault. It exceeds the longest timeout, the quarter of an hour after which a scheduler
+reconciles all its tasks.
+"""
 RETURN_S = 110
-"""For this long the run goes on after a host's fault."""
+"""The time for which the run continues after a host's fault."""
 FEATURES = ("gangs", "time limits", "order", "priorities", "relations", "ports", "volumes", "updates")
+"""The features of job files, of which each run enables half."""
 ROLE = "a"
+"""The role of all jobs."""
 SECRET = "token"
+"""The name of the secret that the tasks may need."""
 
 
 def draw_lasting_fault(seed: int) -> Trial:

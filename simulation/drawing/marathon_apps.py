@@ -1,4 +1,4 @@
-"""Draws an app or a pod of Marathon, and converts it as `service import` does. The scene then runs the result."""
+"""Generates a random Marathon app or pod, and converts it as `service import` does, for a simulated cluster to run."""
 
 from __future__ import annotations
 
@@ -10,10 +10,15 @@ from mesos_actor.simulation.drawing.file_details import SECRET
 from mesos_actor.simulation.drawing.job_files import ENDLESS_S, File, command
 
 SIZE = {"cpus": 0.25, "mem": 32}
+"""The resources of an app, or of a pod's container."""
 ENVIRONMENT = {"MODE": "live", "TOKEN": {"secret": "login"}}
+"""The environment that an app or a pod may get, with one secret."""
 ARTIFACTS = [{"uri": "https://example.org/app.tgz"}, {"uri": "https://example.org/run", "destPath": "start"}]
+"""The downloads that an app or a pod may get."""
 UPGRADES = [{"minimumHealthCapacity": 0.5, "maximumOverCapacity": surge} for surge in (0, 0.5)]
+"""The choices for the upgrade strategy of an app or a pod."""
 BRIDGE = [{"mode": "container/bridge"}]
+"""The `networks` of an app or a pod with bridge networking."""
 
 
 def draw_imported_service(rng: random.Random, name: str, role: str) -> File:

@@ -1,4 +1,6 @@
-"""Draws slow and failing pulls, as a sequel to a scene. All that comes before the sequel stays as it was drawn."""
+"""Generates slow and failing image pulls, as a sequel to a random trial of the kind *scene*. All that comes before the
+sequel stays as it was drawn.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +20,11 @@ from mesos_actor.simulation.world.faults import Crash
 PULL_SHARE = 0.15
 """The share of the scenes that get the sequel."""
 LENGTH_S = 200
+"""The length of the sequel, without the outage of the image registry."""
 LONG_OUTAGE_S = 700
+"""The longest outage of the image registry, which outlasts the ten minutes for which a pull is retried."""
 DEADLINE = "30s"
-"""Of gangs, updates and tasks. Every drawn pull takes longer."""
+"""The deadline of the sequel's gangs, updates and tasks. Every drawn pull takes longer."""
 
 
 def with_drawn_pulls(trial: Trial) -> Trial:

@@ -1,4 +1,4 @@
-"""Draws a queue scene: a few jobs contend for one or two hosts, and nothing else happens.
+"""Generates a random trial called a queue scene: a few jobs contend for one or two hosts, and nothing else happens.
 
 Mistakes in who gets capacity need a rare order of ends, offers and preemptions, so it takes thousands of runs to meet
 them. A queue scene leaves out all that has no bearing on that order, and costs a small part of another seed.
@@ -21,10 +21,11 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
 from mesos_actor.simulation.world.faults import Crash, Pause, Timed
 
 SUBMISSIONS_S = (1, 12)
+"""The earliest and the latest time at which a job is submitted."""
 
 
 class _Kind(NamedTuple):
-    """What some of the scenes are about. Each share is of those scenes."""
+    """The parameters of one kind of queue scene. Each share is of the scenes of that kind."""
 
     length_s: int
     feature_shares: dict[str, float]
@@ -36,11 +37,14 @@ class _Kind(NamedTuple):
 _USUAL = {"priorities": 0.6, "gangs": 0.5, "preemptible": 0.4, "services": 0.3, "time limits": 0.3}
 _USUAL |= dict.fromkeys(("scaling", "ports", "relations", "exclusive", "orders"), 0.1)
 TURNS = _Kind(26, _USUAL, one_user_share=0.9, leader_fault_share=0)
-"""A wrong turn or a needless kill shows at once. The promises say most about the order of one user's jobs."""
+"""The short scenes about the order of starts. A wrong turn or a needless kill shows at once. The promises say most
+about the order of one user's jobs.
+"""
 _CONTESTED = _USUAL | {"quotas": 0.6, "services": 0.7, "preemptible": 0.7, "scaling": 0.25}
 WAITS = _Kind(70, _CONTESTED, one_user_share=0.2, leader_fault_share=0.05)
-"""A start that never comes shows only after 45 s."""
+"""The long scenes about starvation. A start that never comes shows only after 45 s."""
 OFFERS = _Kind(30, _USUAL, one_user_share=0.5, leader_fault_share=0.4, has_frameworks=True)
+"""The scenes with frameworks that declare no demand."""
 
 
 def draw_queue_scene(seed: int) -> Trial:

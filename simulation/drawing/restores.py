@@ -1,4 +1,5 @@
-"""Draws a restore: work that waits, runs and ends around a backup, the loss of all masters, and a release.
+"""Generates a random trial with a restore from a backup: work waits, runs and ends around the backup, all masters are
+lost, and an operator releases the restored jobs.
 
 Nobody sends a request between the backup and the loss, since the judge would take that request to be still in force.
 """
@@ -17,6 +18,7 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
 from mesos_actor.simulation.world.faults import Crash, Isolate, Timed
 
 AFTER_RELEASE_US = 200 * SECOND_US
+"""The time for which the run continues after `release --restored`."""
 
 
 def _draw_groups(rng: random.Random) -> list[File]:

@@ -1,4 +1,5 @@
-"""Draws a scene: a few jobs on two hosts, with a random half of all features, and always several faults.
+"""Generates a random trial called a scene: a few jobs on two hosts, with a random half of all features, and always
+several faults.
 
 A day has much work and few faults, so most of its time goes into what works anyway. A scene uses the same drawers,
 costs a fraction of a day, and is aimed at no particular bug. Meanwhile people look at the cluster and at their jobs.
@@ -23,17 +24,23 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Trial
 from mesos_actor.simulation.world.faults import FullDisk, Launch, Stuck, Timed
 
 LENGTH_S = 280
+"""The length of a scene."""
 SUBMISSIONS_S = 25
+"""The time within which a scene's jobs are submitted."""
 THEME = Theme(set(), lasting_hosts=(2,), cpus=(2, 4, 4), batches=(1, 2, 3), services=(1,), fault_counts=(2, 2, 3))
+"""The profile of every scene's cluster and workload."""
 RARER_FEATURES = {"backlog": 0.05, "short tasks": 0.1, "pools": 0.12, "ephemeral hosts": 0.12}
+"""The features that fewer than half of the scenes have, each with its share."""
 RARER_FEATURES |= {"scaling": 0.15, "workers": 0.2, "cron": 0.2, "every host": 0.2, "gpus": 0.2}
 """The share of the scenes with each feature that would make a scene large, or leave its jobs without a host."""
 TEAMS = {"a": ("ann", "al"), "b": ("bo",)}
+"""The role of each team -> its members."""
 TEAM_SHARE = 0.3
+"""The share of the scenes that have teams."""
 TEAM_DISK_MIB = 100_000
-"""Each task of a team holds some disk."""
+"""The disk of each host in a scene with teams, where each task holds some disk."""
 SET_UP_US = 2 * SECOND_US
-"""The first job comes after the teams and secrets."""
+"""The time for setting up teams and secrets before the first job."""
 
 
 def draw_scene(seed: int) -> Trial:
@@ -97,7 +104,7 @@ def _draw_moves(dice: Dice, jobs: list[RunJob]) -> Iterator[AnyStep]:
 
 
 def _draw_hampered_host(dice: Dice, shape: ClusterShape) -> Iterator[Timed]:
-    """Sometimes a host still answers, but its disk is full or its launcher stands still."""
+    """Sometimes draw a host that still answers, but whose disk is full or whose launcher is stalled."""
     if dice.rng.random() < 0.25:
         kind = FullDisk if dice.one_of("disk", "launcher") == "disk" else Stuck
         host = dice.one_of(*shape.hosts()[shape.masters :])
@@ -105,7 +112,7 @@ def _draw_hampered_host(dice: Dice, shape: ClusterShape) -> Iterator[Timed]:
 
 
 def _draw_spoilt_launches(dice: Dice, shape: ClusterShape) -> Iterator[Launch]:
-    """Sometimes one host spoils several launches in a row, while the other host works."""
+    """Sometimes draw several failing launches in a row on one host, while the other host works."""
     if dice.rng.random() < 0.12:
         host = dice.one_of(*shape.hosts()[shape.masters :])
         fate: Literal["fail", "oom"] = dice.one_of("fail", "fail", "oom")

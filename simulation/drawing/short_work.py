@@ -1,4 +1,6 @@
-"""The work of a stormy trial. All of it ends soon after the faults do, on any cluster with two cpus."""
+"""Generates the random workload of a storm, which is a trial with many faults. All of the work ends soon after the
+faults do, on any cluster with two cpus.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +17,7 @@ from mesos_actor.simulation.cluster.workload import AnyStep, RunJob, sleepers
 ATTACHED_SHARE = 0.4
 """The share of the batches that run as with `mesos-actor run`, so that faults can strike their scheduler's host."""
 ENDLESS = ["sleep", "100000"]
+"""A command that runs until it is killed."""
 
 
 def run_batch(rng: random.Random, at_us: int, file: dict[str, Any], user: str = "ann") -> RunJob:

@@ -1,4 +1,4 @@
-"""Draws a replicated store on a busy cluster, and everyday actions that cross each other.
+"""Generates a random trial with a replicated store on a busy cluster, and with everyday operations that overlap.
 
 A member is ready only while a majority of the members runs, so one stop too many takes the whole store down.
 """
@@ -24,9 +24,11 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
 from mesos_actor.simulation.world.faults import Crash, Isolate, Timed
 
 HOSTS = 4
+"""The number of hosts."""
 ROUNDS_S = (40, 130)
-"""Several things happen within seconds of each of these times."""
+"""The times around which several operations happen within seconds."""
 LENGTH_S = 260
+"""The length of the run."""
 
 
 def draw_store_run(seed: int) -> Trial:

@@ -1,4 +1,5 @@
-"""Draws a stormy trial: short work of every kind of framework, under as many faults as the nemesis finds.
+"""Generates a random trial called a storm: short work of every kind of framework, under as many faults as the nemesis
+(the fault injector) finds occasions for.
 
 Such a trial searches the protocols: replication, recovery, and the delivery of updates.
 """
@@ -35,14 +36,16 @@ STORM = 14
 ROUND_US = 6 * SECOND_US
 """Duration of one cycle in `seesaw`, in which a master loses and regains leadership."""
 Situation = tuple[list[AnyStep], list[Timed]]
-"""Steps of the work, and faults, that are added to those of a trial."""
+"""The workload steps and the faults that a scenario adds to a trial."""
 WITH_HISTORY = 0.25
 """Probability that the masters of a random run keep a history."""
 OVERTIME_SHARES = {0: 0.69, 60 * SECOND_US: 0.3, 750 * SECOND_US: 0.01}
 """How long faults go on after the time in which work arrives -> the share of runs. A minute outlasts the timeouts
 of pings and executors; the longest also outlasts the ten minutes in which agents and frameworks may return."""
 ENABLING_CHANCE = {"crash": 0.8, "lose": 0.2}
-"""Every other kind of fault is enabled in half of the runs. A host that is lost for good makes a run long."""
+"""The probability that a run enables each of these kinds of fault. Every other kind of fault is enabled in half of the
+runs. A host that is lost for good makes a run long.
+"""
 MAX_REGISTRY_CALLS = 1_000
 """About how many calls the registry's users make in a drawn run at most. Each call copies the audit log of the earlier
 writes into a message that the trace keeps, so ten thousand take minutes and gigabytes."""
@@ -56,7 +59,7 @@ writes into a message that the trace keeps, so ten thousand take minutes and gig
 
 
 class Scene(NamedTuple):
-    """The cluster for which a scenario is generated."""
+    """The description of the simulated cluster for which a scenario of leader changes is generated."""
 
     masters: list[str]
     agents: list[str]

@@ -1,4 +1,5 @@
-"""Draws tiny runs: one to four plain jobs, one feature, and one fault that is aimed at something that really happens.
+"""Generates tiny random trials: one to four plain jobs, one feature, and one fault that is aimed at an event that
+really happens.
 
 The jobs are first played without faults. That ledger says when and where a task starts, is signalled or ends, and when
 a host is rented. Each tiny run strikes that very host, or the master, at one such moment. Nothing else happens, because
@@ -23,23 +24,27 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial, Tria
 from mesos_actor.simulation.world.faults import Crash, Isolate
 
 RUNS_PER_SEED = 2
-"""So many tiny runs take about a fifth of the CPU time of a seed."""
+"""The number of tiny runs for each seed. They take about a fifth of the seed's CPU time."""
 FEATURES = ("time limits", "priorities", "services", "gangs", "quotas", "pools", "plain")
+"""The features of which each tiny run has one."""
 FIRST_JOB_S = 12
-"""The judge expects nothing of a host in the host's first ten seconds."""
+"""The time at which the first job is submitted. The judge expects nothing of a host in the host's first ten seconds."""
 BETWEEN_JOBS_S = 8
+"""The interval between two submissions."""
 AIMING_S = 75
-"""Faults are aimed at the moments before this time."""
+"""The latest time of an event at which a fault is aimed."""
 AFTERMATH_S = 100
 """For how long a run goes on after its fault has ended. A run with rented hosts gets twice as long."""
 DELAYS_S = (0.0001, 0.5, 8)
-"""From a moment until its fault."""
+"""The choices for the delay from an event until the fault that is aimed at it."""
 OUTAGES_S = (1, 28, 60)
-"""Unnoticed, just short of making a host unreachable, and well beyond that."""
+"""The choices for an outage's duration: unnoticed, just short of making a host unreachable, and well beyond that."""
 
 
 class _Moment(NamedTuple):
-    """Something that has happened in the run without faults. A name is empty if there is no such host or job."""
+    """An event of the run without faults, at which a fault can be aimed. A name is empty if there is no such host or
+    job.
+    """
 
     time_s: float
     host: str

@@ -1,4 +1,6 @@
-"""Draws trainings with checkpoints, every cause of a stop, and faults while the checkpoints are on their way."""
+"""Generates a random trial with training jobs that write checkpoints, every cause of a stop, and faults while the
+checkpoints are being copied.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +15,13 @@ from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
 from mesos_actor.simulation.world.faults import Crash, Isolate, Timed
 
 HOSTS = 4
+"""The number of hosts."""
 ROUNDS_S = (30, 100, 170)
-"""The trainings are stopped at about these times."""
+"""The approximate times at which the training jobs are stopped."""
 COPY_S = 4
-"""Within this time after a stop, the next attempt's checkpoint is copied."""
+"""The time after a stop within which the next attempt's checkpoint is copied."""
 LENGTH_S = 280
+"""The length of the run."""
 
 
 def draw_training_run(seed: int) -> Trial:

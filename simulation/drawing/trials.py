@@ -1,4 +1,4 @@
-"""The trial of a seed."""
+"""Chooses the kind of random trial for a seed, and generates that trial."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ from mesos_actor.simulation.runs.trial import Trial
 from mesos_actor.simulation.world.plan import Plan
 
 SEEDS_PER_INTERFACE_RUN = 6
+"""The period of the seeds that give a run with Slurm's commands, a cron job, calls or Mesos' API."""
 SEEDS_PER_SCENE = 3
+"""The period of the seeds that give a scene."""
 GUEST_SHARE = 0.12
 """The share of the busy days that give way to a run with other people's frameworks."""
 STORE_SHARE = 0.15
@@ -34,8 +36,9 @@ LASTING_SHARE = 0.18
 STORM_SHARE = 0.3
 """The share of the remaining seeds that are storms. The rest are busy days."""
 NARROW_SHARE = 0.12
+"""The share of the storms and days that have narrow links."""
 NARROW_BYTES_PER_S = (125_000, 375_000)
-"""The share of storms and days with narrow links, which have 1 or 3 Mbit/s."""
+"""The choices for the rate of a narrow link: 1 or 3 Mbit/s."""
 
 
 def draw_trial(seed: int) -> tuple[Trial, Plan]:

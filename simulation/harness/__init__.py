@@ -1,4 +1,4 @@
-"""Harnesses that hold one actor, without a cluster, after Akka's BehaviorTestKit.
+"""Test harnesses that run one actor without a cluster, modelled on Akka's BehaviorTestKit.
 
     base.py                any actor: its clock, its timers, and what it has sent and stored
     authors.py             a framework or an executor, with the messages that these get most

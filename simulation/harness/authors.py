@@ -1,4 +1,4 @@
-"""A framework or an executor alone, with its real driver."""
+"""Test harnesses that run one framework or one executor with its real driver, without a cluster."""
 
 from __future__ import annotations
 
@@ -38,8 +38,11 @@ from mesos_actor.protocol.task_state import Source, TaskState
 from mesos_actor.simulation.harness.base import AGENT, MASTER, Harness
 
 FRAMEWORK_ID = FrameworkId("framework0")
+"""The id that the harness gives the framework."""
 HEARTBEAT_MS = 100 * 365 * 86_400_000
-"""So long that the driver never gives up a master for whom the test sends no heartbeats."""
+"""The heartbeat interval that the harness announces. It is so long that the driver never gives up the master, for whom
+the test sends no heartbeats.
+"""
 
 
 class _HarnessHost(QuietHost):
@@ -57,7 +60,8 @@ class _HarnessHost(QuietHost):
 
 
 class FrameworkHarness(Harness[FrameworkActor]):
-    """A framework that has started and is registered. The test plays the master `tcp://master:5050/master`.
+    """A test harness for one framework, which has started and is registered. The test plays the master
+    `tcp://master:5050/master`.
 
     Example:
         harness = FrameworkHarness(Render(frames=3))
@@ -100,7 +104,7 @@ class FrameworkHarness(Harness[FrameworkActor]):
         return self.launched[before:]
 
     def update(self, task_id: str, state: TaskState, **fields: Any) -> None:
-        """Tell the scheduler a task's new state.
+        """Send the scheduler a task's new state.
 
         Args:
             task_id: The id that the scheduler has given the task.
@@ -122,7 +126,8 @@ class FrameworkHarness(Harness[FrameworkActor]):
 
 
 class ExecutorHarness(Harness[ExecutorActor]):
-    """An executor that has started and is registered. The test plays the agent `tcp://agent0:5051/agent`.
+    """A test harness for one executor, which has started and is registered. The test plays the agent
+    `tcp://agent0:5051/agent`.
 
     Example:
         harness = ExecutorHarness(Worker())

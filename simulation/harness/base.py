@@ -1,4 +1,6 @@
-"""One actor with a virtual clock. Its effects are collected, and the test plays all of its peers."""
+"""The base of the test harnesses, which runs one actor on a virtual clock. Its effects are collected, and the test
+plays all of its peers.
+"""
 
 from __future__ import annotations
 
@@ -15,13 +17,18 @@ A = TypeVar("A", bound=ActorLike)
 M = TypeVar("M", bound=Message)
 
 START_US = 1_700_000_000 * SECOND_US
+"""The time on the actor's clock at its start, in microseconds since 1970."""
 MAX_TIMERS_AT_ONCE = 100_000
+"""The most timers that may fire without any time passing."""
 MASTER = Address("tcp://master:5050/master")
+"""The address of the master in a harness."""
 AGENT = Address("tcp://agent0:5051/agent")
+"""The address of the agent in a harness."""
 
 
 class Harness(Generic[A]):
-    """Holds one actor. Nothing happens unless the test calls a method, and an actor's exception comes out of that call.
+    """A test harness that runs one actor on a virtual clock, without a cluster. Nothing happens unless the test calls a
+    method, and an actor's exception comes out of that call.
 
     Use a subclass, such as `FrameworkHarness`, which also starts its actor.
 

@@ -1,4 +1,4 @@
-"""A master or an agent alone."""
+"""Test harnesses that run one master or one agent without a cluster."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from mesos_actor.simulation.harness.one_disk_registry import OneDiskRegistry
 
 
 class MasterHarness(Harness[Master]):
-    """A leading master, whose registry commits at once to `stored`. The test plays agents, frameworks and clients.
+    """A test harness for a leading master, whose registry commits at once to `stored`. The test plays agents,
+    frameworks and clients.
 
     Example:
         master = MasterHarness(offer_timeout_ms=5_000)
@@ -50,8 +51,8 @@ class MasterHarness(Harness[Master]):
 
 
 class AgentHarness(Harness[Agent]):
-    """An agent that has just started. The test plays the master `tcp://master:5050/master`, the executors, and ports
-    such as `/containerizer`.
+    """A test harness for an agent that has just started. The test plays the master `tcp://master:5050/master`, the
+    executors, and ports such as `/containerizer`.
 
     Example:
         agent = AgentHarness(resources="cpus:2;mem:512")

@@ -20,11 +20,13 @@ from mesos_actor.raft.registry_records import Applied, RegistryState
 from mesos_actor.raft.registry_state import apply
 
 STARTS = "starts"
-"""Where the number of starts is kept, as the weight of a role that nobody has."""
+"""The name of an unused role, in whose weight the number of starts is stored."""
 
 
 class OneDiskRegistry(Actor):
-    """Keeps what a command changes before it answers. `term` is the number of its starts."""
+    """A stand-in for the Raft registry in tests, which persists each command's changes on one disk before it answers.
+    `term` is the number of its starts.
+    """
 
     def __init__(self, master: Address = local("master"), ahead_us: int = 0) -> None:  # noqa: B008 (a constant string)
         self.master = master

@@ -1,4 +1,4 @@
-"""The judge: decides whether the cluster has kept its promises to the people who gave it work.
+"""The judge: a history checker, as in Jepsen, that decides whether a run of the cluster has kept its promises to users.
 
     Record (record.py) -> Facts (facts.py) -> one module for each subject -> Breach (promises.py)
 

@@ -1,4 +1,6 @@
-"""What becomes of batches: a success counts once, outcomes are true, and order, gangs and retries hold."""
+"""Checks the promises about batches: a success counts once, outcomes are true, and the rules of order, gangs and
+retries hold.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +26,19 @@ from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process, Trouble, TroubleKind
 
 MAX_CUT_OFFS = 10
-"""So many ends of hosts under a task that had started late count as one time limit (docs/operate/pools.md)."""
+"""The number of times that hosts may end under a task which had started late, before that counts as one time limit
+(docs/operate/pools.md).
+"""
 SPARE_LIVES = 2
-"""A host that its provider takes back is no time limit, and the ledger cannot tell that from the end of a lifetime."""
+"""The extra attempts that are tolerated on rented hosts. A host that its provider takes back is no time limit, and the
+ledger cannot tell that from the end of a lifetime.
+"""
 REMOVAL_S = 80
-"""An ephemeral host that is silent for this long may have been removed: it is unreachable after 20 s at the earliest,
-"and is removed a minute later" (docs/operate/ephemeral.md)."""
+"""The silence after which an ephemeral host may have been removed: it is unreachable after 20 s at the earliest, "and
+is removed a minute later" (docs/operate/ephemeral.md).
+"""
 QUEUE_S = 2
-"""Short tasks that are queued at a host may start this long after a request to stop starting."""
+"""The time after a request to stop starting in which short tasks that are queued at a host may still start."""
 
 
 def check_batches(facts: Facts) -> Iterator[Breach]:
@@ -164,7 +171,7 @@ def _may_have_lost_replacement(facts: Facts, earlier: Process, later: Process, a
 
 
 def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:
-    """Whether its failure uses no retry, by docs/operate/health.md."""
+    """Whether the attempt has failed on a lost GPU, which uses no retry, by docs/operate/health.md."""
     losses_s = facts.hosts[attempt.host].gpu_losses_s
     return "gpus" in attempt.amounts and any(attempt.start_s <= time_s <= attempt.end_s for time_s in losses_s)
 

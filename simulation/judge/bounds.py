@@ -1,5 +1,6 @@
-"""What holds for every process: its host's size, its constraints, its time limit, its role's limit, and its end after
-its job's."""
+"""Checks the bounds on every task's process: its host's size, its constraints, its time limit, its role's limit, and
+that it ends with its job.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +14,7 @@ from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Host, JobRequest, JobTrace, Process
 
 SLOW_CLOCK = 1.1
-"""How much longer than asked a timer may take in true time, since a host's clock may run slow."""
+"""The factor by which a timer may take longer in true time, since a host's clock may run slow."""
 
 
 def check_bounds(facts: Facts) -> Iterator[Breach]:
@@ -35,7 +36,7 @@ def check_bounds(facts: Facts) -> Iterator[Breach]:
 
 
 def _beside(processes: list[Process]) -> Iterator[tuple[Process, list[Process]]]:
-    """Yield each process with those that worked when it started."""
+    """Yield each process together with the processes that were working when it started."""
     working: list[Process] = []
     for process in processes:
         working = [other for other in working if other.works_at(process.start_s)]
@@ -55,7 +56,7 @@ def _check_host(facts: Facts, host: Host) -> Iterator[Breach]:
 
 
 def _overbooking(facts: Facts, host: Host, processes: list[Process]) -> str:
-    """Say of what these processes hold more than the host has, if of anything that the first one holds."""
+    """Name a resource of the first process, if any, of which these processes together hold more than the host has."""
     for name in processes[0].amounts:
         if name == "disk" and facts.record.has_teams:
             continue  # a team's task is given a bound on its sandbox, which it has not asked for

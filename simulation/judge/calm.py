@@ -1,4 +1,5 @@
-"""Which troubles put off which promise about time.
+"""Computes the trouble-free periods of a run, in which the promises about time must hold. The table says which troubles
+postpone which promise.
 
 | the promise is about                     | it is put off by                                                       |
 |------------------------------------------|------------------------------------------------------------------------|
@@ -31,7 +32,7 @@ _DELAY_NO_START = (TroubleKind.REST, TroubleKind.PULL, TroubleKind.PROVIDER)
 
 
 class Calm:
-    """The times without any of these troubles."""
+    """The periods of a run that are free of a given set of troubles (faults)."""
 
     def __init__(self, troubles: Iterable[Trouble]) -> None:
         self._troubles = sorted(troubles, key=lambda trouble: trouble.start_s)
@@ -46,7 +47,7 @@ class Calm:
 
 
 class Calms:
-    """The three rows of the table above, for one record."""
+    """The trouble-free periods of one run, for each of the three kinds of promise about time in this module's table."""
 
     def __init__(self, record: Record) -> None:
         self._record = record

@@ -1,4 +1,4 @@
-"""What fits where, by the users' documents."""
+"""The judge's own model of which task fits on which host, written from the users' documents."""
 
 from __future__ import annotations
 
@@ -16,22 +16,27 @@ from mesos_actor.simulation.judge.promises import Exemption
 from mesos_actor.simulation.judge.record import EndedBy, Host, JobTrace, Process, TroubleKind
 
 JOINING_S = 10
+"""The time that the cluster gets to use a new host, and to act on a change such as an uncordon or a new quota."""
 LEAVING_S = 60
-"""An ephemeral host takes no work in its last half minute, and the judge expects none in twice that time."""
+"""The time before an ephemeral host's end in which the judge expects no start there: twice the half minute in which the
+host takes no work.
+"""
 MAX_FAILING_S = 600
-"""For this long, an instance that keeps failing owns its capacity."""
+"""The longest time for which an instance that keeps failing owns its capacity."""
 QUICK_FAILURE_S = 5
-"""Instances that have run for less than this have certainly failed in a row."""
+"""The run time below which an instance's failures certainly count as consecutive."""
 MAX_DOUBLINGS = 5
-"""A failing host "is tried again after a minute, and then at growing intervals of up to 32 minutes"
-(docs/operate/monitoring.md)."""
+"""The most doublings of a failing host's back-off. A failing host "is tried again after a minute, and then at growing
+intervals of up to 32 minutes" (docs/operate/monitoring.md).
+"""
 TAKEN_AWAY = (EndedBy.PREEMPTION, EndedBy.DRAIN)
+"""The causes of an end after which an instance no longer owns its capacity."""
 MAX_TASKS = 1_000
-"""More tasks of one shape on one host make no difference to any promise."""
+"""The most tasks of one shape that are counted as fitting on one host. More make no difference to any promise."""
 
 
 class ResourceRequest(NamedTuple):
-    """What a job needs in order to go on: `count` tasks of one shape at once."""
+    """The resources that a waiting job needs in order to continue: `count` tasks of one shape at once."""
 
     job: JobTrace
     shape: TaskNeeds
@@ -51,7 +56,7 @@ class ResourceRequest(NamedTuple):
 
 
 class Vacancies:
-    """The hosts that take work during a stretch of time, less what these processes hold."""
+    """The free capacity of a cluster during a period: the hosts that take work, less what the given processes hold."""
 
     def __init__(self, facts: Facts, hosts: Sequence[Host], processes: Iterable[Process], time_s: float) -> None:
         self.facts = facts
@@ -70,7 +75,7 @@ class Vacancies:
 
     @classmethod
     def during(cls, facts: Facts, from_s: float, to_s: float) -> Vacancies:
-        """The capacity that was free all the time in between."""
+        """Return the capacity that was free all the time from `from_s` to `to_s`."""
         hosts = [host for host in facts.record.hosts if is_open(facts, host, from_s, to_s)]
         holders = chain(facts.record.processes, facts.record.held_capacities)
         present = (process for process in holders if process.overlaps(from_s, to_s))
@@ -320,7 +325,7 @@ def closure_of(facts: Facts, host: Host, from_s: float, to_s: float) -> Exemptio
 
 
 def _may_be_set_aside(facts: Facts, host: Host, from_s: float, to_s: float) -> bool:
-    """Whether a host that has spoilt launches may still get no work for that. Each failure may double the time."""
+    """Whether a host may still be quarantined for its failed launches. Each failure may double the time."""
     spoilt = facts.troubles(host.name, 0, to_s, TroubleKind.LAUNCH)
     if not spoilt:
         return False

@@ -1,4 +1,6 @@
-"""An attempt finds all that earlier attempts have written to the checkpoint folder, or it does not start."""
+"""Checks the promise that a task's attempt starts only with all that earlier attempts have written to the checkpoint
+folder.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,9 @@ def _lacks(group: TaskSection, process: Process, earlier: Process) -> bool:
 
 
 def attempt_of(group: TaskSection, task_id: str) -> int:
-    """A task's id is GROUP.INDEX, and from the second attempt on GROUP.INDEX.ATTEMPT."""
+    """Return the attempt's number in a task's id, which is GROUP.INDEX, and from the second attempt on
+    GROUP.INDEX.ATTEMPT.
+    """
     return int(task_id.removeprefix(f"{group.name}.").partition(".")[2] or 0)
 
 

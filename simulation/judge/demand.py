@@ -1,4 +1,4 @@
-"""What a job waits for at some time, as far as its file and the ledger say."""
+"""Works out which resources a job was waiting for at a given time, from the job's file and the ledger of processes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Process
 
 
 def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[ResourceRequest]:
-    """What the job certainly waited for all the time in between, and was free to start."""
+    """The resource requests for which the job certainly waited from `from_s` to `to_s`, and which it was free
+    to start.
+    """
     if not (facts.is_wanted(job, from_s) and facts.is_wanted(job, to_s)) or facts.may_be_orphan(job, to_s):
         return []
     if job.role_lost_s <= to_s:
@@ -30,7 +32,7 @@ def sure_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> li
 
 
 def possible_requests(facts: Facts, job: JobTrace, from_s: float, to_s: float) -> list[ResourceRequest]:
-    """What the job may have waited for at some time in between."""
+    """The resource requests for which the job may have waited at some time from `from_s` to `to_s`."""
     if job.submitted_s > to_s or job.ended_s < from_s:
         return []
     requests: list[ResourceRequest] = []

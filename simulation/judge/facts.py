@@ -1,4 +1,4 @@
-"""Questions about a record that several promises ask."""
+"""Queries on the record of a run that the checks of several promises share."""
 
 from __future__ import annotations
 
@@ -38,9 +38,13 @@ IN_FLIGHT_S = 3
 CLOCK_TOLERANCE = 0.9
 """The share of a duration that must pass in true time, since a host's clock may run fast."""
 STEP_S = 5
+"""The shortest of the steps into which the judge divides a run."""
 MAX_STEPS = 400
+"""The most steps into which the judge divides a run."""
 MAX_VISITS = 1_000_000
-"""A long run, or one with many processes, is looked at in longer steps, so that judging takes a bounded time."""
+"""The bound on the number of steps times the size of the record. A long run, or one with many processes, is examined in
+longer steps, so that judging takes a bounded time.
+"""
 MAX_SHUTDOWN_DELAY_S = 60
 """The longest `shutdown_delay`, for which an instance runs on after it was told to stop."""
 MIN_FAILOVER_S = 600
@@ -48,13 +52,17 @@ MIN_FAILOVER_S = 600
 REQUEUE_STATUS = 75
 """The exit status with which a task asks to run again, by docs/work/batches.md."""
 FRESH_S = 30
+"""The time after a rented host's start in which a launch counts as having the host's whole lifetime."""
 NOTICE_S = 60
-"""The beginning and the end of a rented host's life, by docs/operate/pools.md. Each is at most a fifth of that life."""
+"""The time before the end of a rented host's lifetime in which its tasks are stopped, by docs/operate/pools.md. Like
+FRESH_S, it is at most a fifth of that lifetime.
+"""
 OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LAUNCH, TroubleKind.PULL)
+"""The kinds of trouble that are a host's own."""
 
 
 class Instance(NamedTuple):
-    """One instance of a batch, or of a service, for which `group` is empty."""
+    """The identity of one instance of a batch or a service. For a service, `group` is empty."""
 
     job: JobTrace
     group: str
@@ -65,7 +73,7 @@ class Instance(NamedTuple):
 
 
 class Facts:
-    """A record with indexes."""
+    """An indexed view of a run's record, with the queries that the judge's checks share."""
 
     def __init__(self, record: Record) -> None:
         self.record = record
@@ -111,11 +119,11 @@ class Facts:
     # -- jobs -------------------------------------------------------------------------------------------------------
 
     def job_of(self, process: Process) -> JobTrace | None:
-        """None for a process of a framework without a job file."""
+        """Return the process's job; None for a process of a framework without a job file."""
         return self.job_with_id.get(process.job_id)
 
     def shape_of(self, process: Process) -> TaskNeeds | None:
-        """Its group or service, as first submitted."""
+        """Return the process's group or service, as first submitted."""
         return self._shapes.get(process)
 
     def of_group(self, job: JobTrace, group: TaskNeeds) -> list[Process]:
@@ -192,7 +200,7 @@ class Facts:
         return any(helper.works_until_s <= until_s and not helper.has_succeeded for helper in helpers)
 
     def is_daemon(self, process: Process) -> bool:
-        """Whether it is an instance of a service with `every_host`."""
+        """Whether the process is an instance of a service with `every_host`."""
         shape = self.shape_of(process)
         return isinstance(shape, ServiceFile) and shape.every_host
 
@@ -314,7 +322,9 @@ class Facts:
         return is_new and bool(self.troubles("", 0, host.since_s, TroubleKind.PROVIDER))
 
     def has_spoilt_launches(self, from_s: float, to_s: float) -> bool:
-        """Whether a host has spoilt a launch in between. Such a launch may have left no line in the ledger."""
+        """Whether a launch has failed by its host's fault from `from_s` to `to_s`. Such a launch may have left no line
+        in the ledger.
+        """
         troubles = (trouble for trouble in self.record.troubles if trouble.kind is TroubleKind.LAUNCH)
         return any(trouble.start_s <= to_s and trouble.end_s >= from_s for trouble in troubles)
 

@@ -1,4 +1,4 @@
-"""Job files as the judge reads them: the keys that bear on a promise, with the defaults of the users' documents.
+"""The judge's own parser of job files: the keys that affect a promise, with the defaults of the users' documents.
 
 The cluster's own reading is in features/jobs/specs. This one is separate on purpose, so that a key which the cluster
 forgets or misreads shows as a broken promise. The files are valid, because the cluster has accepted them.
@@ -41,7 +41,7 @@ def names_service(text: str) -> bool:
 
 
 class Comparison(NamedTuple):
-    """A constraint such as `rack==a` or `rack!~[a-c]`."""
+    """A placement constraint that compares a host's attribute, such as `rack==a` or `rack!~[a-c]`."""
 
     attribute: str
     pattern: str
@@ -53,14 +53,16 @@ class Comparison(NamedTuple):
 
 
 class Distance(NamedTuple):
-    """A constraint such as `hostname:UNIQUE`: at most `most` tasks for each value of the attribute."""
+    """A placement constraint that spreads tasks, such as `hostname:UNIQUE`: at most `most` tasks for each value of the
+    attribute.
+    """
 
     attribute: str
     most: int
 
 
 class TaskNeeds(msgspec.Struct, kw_only=True, dict=True, eq=False):
-    """What one task needs."""
+    """The resources, constraints and checks of one task, as the judge reads them from a job file."""
 
     name: str = ""
     command: tuple[str, ...] = ()
@@ -174,7 +176,7 @@ class TaskNeeds(msgspec.Struct, kw_only=True, dict=True, eq=False):
 
 
 class TaskSection(TaskNeeds, kw_only=True, dict=True, eq=False):
-    """A `[[task]]` of a batch."""
+    """A `[[task]]` section of a batch file, as the judge reads it."""
 
     instances: int = 1
     array: str = ""
@@ -207,7 +209,7 @@ class TaskSection(TaskNeeds, kw_only=True, dict=True, eq=False):
 
     @cached_property
     def time_limit_s(self) -> float:
-        """0: none."""
+        """The time limit of each task; 0: none."""
         return seconds(self.time_limit)
 
     @property
@@ -220,14 +222,14 @@ class TaskSection(TaskNeeds, kw_only=True, dict=True, eq=False):
 
 
 class Scale(msgspec.Struct, kw_only=True):
-    """A service's table `scale`."""
+    """The table `scale` of a service's file, which configures autoscaling, as the judge reads it."""
 
     min: int = 1
     max: int
 
 
 class Update(msgspec.Struct, kw_only=True):
-    """A service's table `update`."""
+    """The table `update` of a service's file, which configures rolling updates, as the judge reads it."""
 
     order: str = ""
     start_within: Quantity = "5m"
@@ -239,7 +241,7 @@ class Update(msgspec.Struct, kw_only=True):
 
 
 class ServiceFile(TaskNeeds, kw_only=True, dict=True, eq=False):
-    """The file of a service."""
+    """The job file of a service, as the judge reads it."""
 
     role: str = "*"
     priority: int = 0
@@ -257,7 +259,7 @@ class ServiceFile(TaskNeeds, kw_only=True, dict=True, eq=False):
 
     @property
     def fewest(self) -> int:
-        """The instances that it wants whatever its load is."""
+        """The number of instances that the service wants whatever its load is."""
         return self.instances if self.scale is None else self.scale.min
 
     @property
@@ -303,7 +305,7 @@ class ServiceFile(TaskNeeds, kw_only=True, dict=True, eq=False):
 
 
 class BatchFile(msgspec.Struct, kw_only=True, eq=False):
-    """The file of a batch."""
+    """The job file of a batch, as the judge reads it."""
 
     name: str
     task: tuple[TaskSection, ...]

@@ -1,4 +1,6 @@
-"""Every kill has a cause that the documents name, and a preemption is followed by the start that it was for."""
+"""Checks that every kill has a cause that the documents name, and that a preemption is followed by the start that it
+was for.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +25,19 @@ from mesos_actor.simulation.judge.sweeps import excuse_of_stop
 from mesos_actor.simulation.judge.waiting import may_be_planned_on
 
 CHECKPOINT_NOTICE_S = 600
-"""A host with an end time stops the tasks that have checkpoints this early, within the last fifth of its life."""
+"""The time before its end at which a host stops the tasks that have checkpoints, within the last fifth of its life."""
 GPU_PATIENCE_S = 60
+"""The least time from the loss of a GPU until the agent may kill a task for that loss."""
 ADDRESS_PATIENCE_S = 30
+"""The time for which a task waits for the address of a service."""
 REFUSAL_PAUSE_S = 3_500
-"""Users are promised an hour, by a clock that may run fast."""
+"""The least pause before a job whose launch was refused preempts again. Users are promised an hour, by a clock that may
+run fast.
+"""
 MAX_CHECKED = 200
-"""Kills of one job whose cause is looked for. The search for one cause may read the whole ledger."""
+"""The most kills of one job whose causes are checked. The search for one cause may read the whole ledger."""
 UPDATING = ("restart", "rollback", "retry", "promote", "resume")
+"""The verbs of the requests that can start or continue a service's update."""
 
 
 def check_kills(facts: Facts) -> Iterator[Breach]:
@@ -174,7 +181,9 @@ def _cause_in_drain(facts: Facts, process: Process, later: list[Process]) -> Exe
 
 
 def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:
-    """Whether another host spoilt a launch while the process was given up. The ledger has no line for that launch."""
+    """Whether a launch failed by another host's fault while the process was given up. The ledger has no line for that
+    launch.
+    """
     if not facts.instance_of[process].group:
         return False  # a service takes its instance back
 

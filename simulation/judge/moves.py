@@ -1,4 +1,6 @@
-"""A move of a volume begins, and loses nothing. Every process is taken to write to its volumes until its very end."""
+"""Checks that a requested move of a volume begins, and loses no data. Every process is taken to write to its volumes
+until its very end.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a task needs besides capacity: its image, its secrets and its volumes."""
+"""Works out whether a task may have lacked what it needs besides capacity: its image, its secrets or its volumes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from mesos_actor.simulation.judge.record import JobTrace
 
 
 def may_lack_needs(facts: Facts, job: JobTrace, shape: TaskNeeds, time_s: float) -> bool:
-    """Whether a task may be waiting for one of these, or may have failed for want of one. Neither is in the ledger."""
+    """Whether a task may be waiting for its image, secrets or volumes, or may have failed for lack of them. Neither
+    case is in the ledger.
+    """
     if _may_lack_secret_or_volume(facts, job, shape, time_s):
         return True
     return bool(shape.container) and _may_lack_image(facts, job, time_s)

@@ -1,4 +1,6 @@
-"""How long the cluster may take to recover from its troubles, and which outages must cost no work at all."""
+"""The judge's rules for outages: how long the cluster may take to recover, and which outages must cost no
+work at all.
+"""
 
 from __future__ import annotations
 
@@ -7,14 +9,19 @@ from collections.abc import Iterator, Sequence
 from mesos_actor.simulation.judge.record import NEVER, Host, Record, Trouble, TroubleKind
 
 RECOVERY_S = 40
-"""After a trouble, the cluster has this long before promises about time count again. It takes 25 s to give up a
-host."""
+"""The time that the cluster gets after a trouble, before the promises about time apply again. It takes 25 s to give up
+a host.
+"""
 LOST_MESSAGE_S = 1_000
-"""The same after a lost message, which a scheduler may notice only when it reconciles, every 15 minutes."""
+"""The time that the cluster gets to recover from a lost message, which a scheduler may notice only when it reconciles,
+every 15 minutes.
+"""
 LASTING_S = 300
-"""A host or a minority of the masters that has been in trouble for this long counts as absent."""
+"""The duration of a trouble after which a host, or a minority of the masters, counts as absent."""
 TOGETHER_S = 2
-"""Outages of several hosts whose starts and ends are this close are one outage."""
+"""The largest difference between the starts, and between the ends, of several hosts' outages that count as
+one outage.
+"""
 _OF_CONTACT = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LEADER)
 
 

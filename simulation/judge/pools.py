@@ -1,4 +1,6 @@
-"""Rented hosts are bounded: in number, in idle time, and in how fast a pool replaces those that die."""
+"""Checks the bounds on a pool's rented hosts: their number, their idle time, and how fast the pool replaces hosts that
+die.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +14,13 @@ from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Rental, in_force
 
 YOUNG_S = 60
-"""A host that is lost this soon after its launch has failed."""
+"""The time after its launch within which a lost host counts as a failed launch."""
 MAX_YOUNG_DEATHS = 4
-"""After so many failures in a row, the pause that doubles from 5 s is longer than `MIN_PAUSE_S`."""
+"""The number of failed hosts in a row after which the exponential back-off, from 5 s, exceeds `MIN_PAUSE_S`."""
 MIN_PAUSE_S = 35
+"""The least pause before a pool rents another host after MAX_YOUNG_DEATHS failures in a row."""
 MAX_UNUSED = 4
-"""Hosts beyond the pool's `max` that may be rented and ended without having run anything."""
+"""The most hosts beyond the pool's `max` that may be rented and ended without having run anything."""
 
 
 def check_pools(facts: Facts) -> Iterator[Breach]:

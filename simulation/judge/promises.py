@@ -1,4 +1,4 @@
-"""The promises, and the exemptions from them."""
+"""The list of the cluster's promises to users, which the judge checks, and of the exemptions from them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import msgspec
 
 
 class Promise(enum.StrEnum):
-    """What users may rely on. docs/reference/promises.md has the words."""
+    """The guarantees on which users may rely, and which the judge checks. docs/reference/promises.md describes each."""
 
     WORK_STARTS = "work-starts"
     TURNS_ARE_KEPT = "turns-are-kept"
@@ -58,7 +58,8 @@ failures have the grade *wrong*, and so has a wait that never ends."""
 
 
 class Exemption(enum.Enum):
-    """A reason for which work may wait, be killed or run again: a page of docs/, and the words there that say so.
+    """A documented reason for which work may wait, be killed or run again without breaking a promise. Each names a page
+    of docs/, and quotes the words there that say so.
 
     A test holds each sentence against its page. If users would not accept a sentence, the behaviour is no exemption
     but a fault.
@@ -188,10 +189,12 @@ class Exemption(enum.Enum):
 
 
 class Breach(msgspec.Struct, frozen=True):
-    """One broken promise. `SimCluster.breaches` returns them."""
+    """A violation of one of the cluster's promises, which the judge has found in a run. `SimCluster.breaches` returns
+    them.
+    """
 
     promise: Promise
-    """Which one."""
+    """The promise that was broken."""
     time_s: float
     """When it was broken, in seconds since the start of the run."""
     text: str

@@ -1,4 +1,6 @@
-"""What may end a task's wait for its image: no deadline while the pull advances, and no short outage of a registry."""
+"""Checks that a task's wait for its image is not ended by a deadline while the pull advances, nor by a short outage of
+the image registry.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +12,11 @@ from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import EndedBy, ImageWait, JobTrace, TroubleKind
 
 OUTAGE_S = 590
-"""Users are promised ten minutes, by a host's clock, which may run fast."""
+"""The longest outage of an image registry that a pull must survive. Users are promised ten minutes, by a host's clock,
+which may run fast.
+"""
 ADVANCING_S = 5
-"""A pull that has got a byte within this time advances."""
+"""The time since its last byte within which a pull counts as advancing."""
 
 
 def check_pulls(facts: Facts) -> Iterator[Breach]:

@@ -1,4 +1,4 @@
-"""What a service's clients saw: which instances were ready when one of them was stopped."""
+"""Works out which instances of a service were ready for clients when one instance was stopped."""
 
 from __future__ import annotations
 
@@ -39,5 +39,7 @@ def is_ready_throughout(process: Process, from_s: float, to_s: float) -> bool:
 
 
 def ready_spans(process: Process) -> tuple[Span, ...]:
-    """When its checks have passed; from its start on, if it has none. A span may outlast the process."""
+    """Return the periods in which the process's checks have passed; from its start on, if it has no checks. A span may
+    outlast the process.
+    """
     return (Span(process.start_s),) if process.readiness is None else process.readiness

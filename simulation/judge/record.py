@@ -1,4 +1,6 @@
-"""The record of a run: all that the judge knows. Times are true seconds since the start of the run."""
+"""The data types of a run's record, which is the judge's only input. Times are true seconds since the start
+of the run.
+"""
 
 from __future__ import annotations
 
@@ -21,16 +23,18 @@ Amounts = Mapping[str, int]
 
 
 class EndedBy(enum.StrEnum):
-    """Who ended a process, as its host knows it. The judge checks whether that one had a cause."""
+    """The party that ended a task's process, as the process's host knows it. The judge checks whether that party had a
+    cause.
+    """
 
     NOBODY = "nobody"
-    """It still runs."""
+    """The process still runs."""
     ITSELF = "itself"
     CRASH = "a crash"
     POWER_CUT = "a power cut"
     SCHEDULER = "its scheduler"
     AGENT = "its agent"
-    """As at a time limit, after failed health checks, and at the end of its job."""
+    """The agent, as at a time limit, after failed health checks, and at the end of the job."""
     PREEMPTION = "a preemption"
     DRAIN = "a drain"
     OPERATOR = "an operator"
@@ -39,7 +43,9 @@ class EndedBy(enum.StrEnum):
 
 
 class FileLoss(msgspec.Struct, frozen=True):
-    """From `time_s` on, a host that still exists no longer has all that a process has written."""
+    """A loss of a task's files: from `time_s` on, a host that still exists no longer has all that a process has
+    written.
+    """
 
     time_s: float
     explanation: str = ""
@@ -48,15 +54,17 @@ class FileLoss(msgspec.Struct, frozen=True):
 
 
 class Span(msgspec.Struct, frozen=True):
-    """A stretch of time."""
+    """An interval of time in a run, in seconds."""
 
     start_s: float
     end_s: float = NEVER
 
 
 class Process(msgspec.Struct, kw_only=True, eq=False):
-    """One line of the ledger: a `command` that a `host` has really started. It has a `job_id`, a `task_id`, an `index`,
-    and the virtual seconds `start_s` and `end_s`. `works_at(time_s)` says whether it was at work then."""
+    """One entry of the ledger, the list of all task processes in a run: a `command` that a `host` has really started.
+    It has a `job_id`, a `task_id`, an `index`, and the virtual seconds `start_s` and `end_s`. `works_at(time_s)` says
+    whether it was at work then.
+    """
 
     job_id: str
     task_id: str
@@ -135,7 +143,7 @@ class ImageWait(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Stop(msgspec.Struct, frozen=True):
-    """An orderly stop of a host, as for a reboot."""
+    """The record of a host's orderly shutdown, as for a reboot."""
 
     start_s: float
     power_off_s: float
@@ -143,13 +151,13 @@ class Stop(msgspec.Struct, frozen=True):
 
 
 class Host(msgspec.Struct, kw_only=True, eq=False):
-    """A machine with an agent."""
+    """The judge's record of a machine with an agent."""
 
     name: str
     amounts: Amounts
     ports: frozenset[int] = frozenset()
     attributes: Mapping[str, str] = {}
-    """With `hostname` and `isolation`."""
+    """The host's attributes, including `hostname` and `isolation`."""
     is_ephemeral: bool = False
     since_s: float = 0
     ends_s: float = NEVER
@@ -168,7 +176,7 @@ class Host(msgspec.Struct, kw_only=True, eq=False):
 
 
 class TroubleKind(enum.StrEnum):
-    """What goes wrong around the cluster."""
+    """The kinds of fault outside the cluster's control that the judge knows."""
 
     AWAY = "away"
     """A host is off, frozen or cut off, or its agent, launcher or disk does not work."""
@@ -177,7 +185,7 @@ class TroubleKind(enum.StrEnum):
     MESSAGE = "message"
     """A message from or to the host is lost, late or repeated."""
     LAUNCH = "launch"
-    """The host spoils a launch, or fails its tasks' checks."""
+    """A launch, or the checks of a task, fail by the host's fault."""
     REST = "rest"
     """After its third power cut, a host takes no work for a while (docs/operate/health.md)."""
     PULL = "pull"
@@ -192,11 +200,11 @@ class TroubleKind(enum.StrEnum):
 
 
 class Trouble(msgspec.Struct, eq=False):
-    """One stretch of time in which something outside the cluster's control is wrong."""
+    """The record of a fault: one period in which something outside the cluster's control is wrong."""
 
     kind: TroubleKind
     host: str
-    """Empty for the leader and the provider."""
+    """The affected host; empty for a trouble of the leader or of the provider."""
     start_s: float
     end_s: float = NEVER
     is_power_cut: bool = False
@@ -219,20 +227,24 @@ class Sickness(msgspec.Struct, frozen=True):
 
 
 class Request(msgspec.Struct, kw_only=True, eq=False):
-    """What a person has asked of the cluster. It takes effect at some time between `sent_s` and `done_s`."""
+    """The base of the records of people's requests to the cluster. It takes effect at some time between `sent_s` and
+    `done_s`.
+    """
 
     sent_s: float
     done_s: float = NEVER
 
 
 class Version(Request, kw_only=True, eq=False):
-    """A job's file, as it was submitted or as a later request has changed it."""
+    """One version of a job's file, as it was submitted or as a later request has changed it."""
 
     file: JobFile
 
 
 class JobRequest(Request, kw_only=True, eq=False):
-    """`cancel` for the whole job, `kill` for a task, or the verb of an instruction, such as `restart`."""
+    """The record of a request about a job. Its verb is `cancel` for the whole job, `kill` for a task, or that of an
+    instruction, such as `restart`.
+    """
 
     verb: str
     task_id: str = ""
@@ -257,16 +269,16 @@ class Cordon(Request, kw_only=True, eq=False):
 
 
 class MoveRequest(Request, kw_only=True, eq=False):
-    """`volume move`."""
+    """The record of an operator's request `volume move`."""
 
     volume: str
-    """As in `Process.volumes`."""
+    """The volume's `ROLE/ID`, as in `Process.volumes`."""
     target: str = ""
     """The name of the new host."""
 
 
 class VolumeCopy(msgspec.Struct, frozen=True):
-    """The directory `copy` has got all that was in `original` at `start_s`."""
+    """The record of a copy of a volume: the directory `copy` has received all that was in `original` at `start_s`."""
 
     original: str
     copy: str
@@ -274,7 +286,9 @@ class VolumeCopy(msgspec.Struct, frozen=True):
 
 
 class CheckpointSite(msgspec.Struct, frozen=True):
-    """From `time_s` on, a host may have a task's checkpoint: the task was launched there, or its files have arrived."""
+    """The record of a host that may have a task's checkpoint from `time_s` on: the task was launched there, or its
+    files have arrived.
+    """
 
     job_id: str
     task_id: str
@@ -283,19 +297,19 @@ class CheckpointSite(msgspec.Struct, frozen=True):
 
 
 class QuotaRequest(Request, kw_only=True, eq=False):
-    """`quota set`."""
+    """The record of an operator's request `quota set`."""
 
     quota: Quota
 
 
 class TimeLimitRequest(Request, kw_only=True, eq=False):
-    """`time-limit set`."""
+    """The record of an operator's request `time-limit set`."""
 
     limit: TimeLimit
 
 
 class SecretRequest(Request, kw_only=True, eq=False):
-    """`secret set` or `secret remove`."""
+    """The record of a request `secret set` or `secret remove`."""
 
     role: str
     name: str
@@ -303,7 +317,7 @@ class SecretRequest(Request, kw_only=True, eq=False):
 
 
 class PoolRequest(Request, kw_only=True, eq=False):
-    """`apply` of a pool's file, or `pool remove` if there is no `pool`."""
+    """The record of a request that applies a pool's file, or of `pool remove` if there is no `pool`."""
 
     name: str
     pool: Pool | None
@@ -312,16 +326,20 @@ class PoolRequest(Request, kw_only=True, eq=False):
 
 
 class Restore(msgspec.Struct, frozen=True):
-    """The masters were lost at `lost_s`, and have gone on from a backup of `backup_s`."""
+    """The record of a restore: the masters were lost at `lost_s`, and have restarted from a backup made at
+    `backup_s`.
+    """
 
     backup_s: float
     lost_s: float
     release: Request
-    """`release --restored`. Its times are NEVER until it is given."""
+    """The request `release --restored`. Its times are NEVER until it is sent."""
 
 
 class JobTrace(msgspec.Struct, kw_only=True, eq=False):
-    """A batch or a service. Each run of a cron job, and the workers of a driver, are jobs of their own."""
+    """The judge's record of one batch or service, with its files and requests. Each run of a cron job, and the workers
+    of a driver, are jobs of their own.
+    """
 
     ids: list[str] = []
     """The ids that the cluster has given it: one, unless the cluster has taken one submission for two."""
@@ -345,7 +363,7 @@ class JobTrace(msgspec.Struct, kw_only=True, eq=False):
 
     @property
     def file(self) -> JobFile:
-        """As it was submitted."""
+        """The job's file as it was submitted."""
         return self.versions[0].file
 
     @property
@@ -380,7 +398,7 @@ class CronJob(msgspec.Struct, kw_only=True, eq=False):
 
 
 class Guest(msgspec.Struct, kw_only=True, eq=False):
-    """A framework without a job file, which wants one more task all the time from `start_s` to `end_s`."""
+    """The record of a framework without a job file, which always wants one more task from `start_s` to `end_s`."""
 
     job_id: str = ""
     user: str
@@ -397,7 +415,7 @@ class Guest(msgspec.Struct, kw_only=True, eq=False):
 
 
 class Rental(msgspec.Struct, kw_only=True, eq=False):
-    """A machine of a pool, for as long as it costs money."""
+    """The record of a machine that a pool has rented, for as long as the machine costs money."""
 
     pool: str
     host: str
@@ -409,21 +427,21 @@ class Rental(msgspec.Struct, kw_only=True, eq=False):
 
 
 class Problem(msgspec.Struct, frozen=True):
-    """One problem that `status` has shown."""
+    """The record of one problem that `mesos-actor status` has shown."""
 
     kind: str
     framework_id: str = ""
 
 
 class StatusAnswer(msgspec.Struct, frozen=True):
-    """What `status` has shown at one time."""
+    """The record of the problems that `mesos-actor status` has shown at one time."""
 
     time_s: float
     problems: tuple[Problem, ...]
 
 
 class Record(msgspec.Struct, kw_only=True):
-    """A whole run, up to `end_s`."""
+    """The record of a whole run up to `end_s`, which the judge checks: hosts, jobs, requests, faults and processes."""
 
     end_s: float
     epoch_s: float = 0
@@ -466,7 +484,7 @@ class Record(msgspec.Struct, kw_only=True):
     outage_window_s: float = 300
     """How long the leader gives up no host when most have fallen silent at once."""
     reregister_window_s: float = 600
-    """How long a new leader does so."""
+    """How long a new leader waits for the hosts to register again, before it gives any up."""
     ephemeral_timeout_s: float = 60
     """How long an ephemeral host is unreachable before it is removed."""
     quarantine_s: float = 60

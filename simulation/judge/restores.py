@@ -1,4 +1,6 @@
-"""A restore repeats nothing by itself. That no success is repeated after the release is `success-counts-once`."""
+"""Checks that a restore from a backup repeats no work by itself. The promise `success-counts-once` covers the time
+after the release.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Judges what becomes of the files of finished tasks: they stay for the stated time, and a loss is explained."""
+"""Checks that the files of finished tasks stay for the stated time, and that any loss is explained."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every cron job submits a run at each of its times, and keeps to its `overlap`."""
+"""Checks that every cron job submits a run at each of its times, and obeys its `overlap`."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
-"""What becomes of services: never two instances under `at_most_one`, no instance too many, restarts slow down. That an
-instance comes back is in waiting.py."""
+"""Checks the promises about services: never two instances under `at_most_one`, no surplus instance, and restarts back
+off. waiting.py checks that an instance comes back.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +13,9 @@ from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process
 
 FAILURES_IN_A_ROW = 5
-"""After so many quick failures of an instance, the delay before its restart has certainly grown."""
+"""The number of an instance's quick failures after which the delay before its restart has certainly grown."""
 QUICK_S = 1
+"""The run time below which an instance's exit counts as a quick failure."""
 
 
 def check_services(facts: Facts) -> Iterator[Breach]:

@@ -1,4 +1,5 @@
-"""Shares are fair: whoever wants more, and holds less than another, catches up as the other's tasks end.
+"""Checks fair sharing: a user who wants more, and holds less than another user, catches up as the other user's tasks
+end.
 
 The judge counts turnover instead of time, so one rule holds for tasks of a second and for tasks of a day.
 """
@@ -19,9 +20,11 @@ from mesos_actor.simulation.judge.record import Amounts, Guest, Host, JobTrace, 
 MAX_TURNOVERS = 6
 """How many times the cluster's size a richer user may start, on hosts that would suit a poorer user who waits."""
 MAX_PAUSED_TURNOVERS = 40
-"""The same by Exemption.DECLINED_CAPACITY, for a framework that avoids hosts or has been idle."""
+"""The limit in place of MAX_TURNOVERS for a framework that avoids hosts or has been idle, by
+Exemption.DECLINED_CAPACITY.
+"""
 MAX_USERS = 8
-"""Only the first users are compared, because each pair costs a pass over the ledger."""
+"""The most users whose shares are compared, because each pair costs a pass over the ledger."""
 
 
 class _User(NamedTuple):
@@ -52,7 +55,7 @@ def check_shares(facts: Facts) -> Iterator[Breach]:
 
 
 class _ShareLedger:
-    """The ledger by users."""
+    """The ledger's processes, grouped by user."""
 
     def __init__(self, facts: Facts) -> None:
         self._facts = facts

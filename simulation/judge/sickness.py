@@ -1,4 +1,4 @@
-"""Judges the hosts whose health check fails, or that keep crashing: such a host takes no new work."""
+"""Checks that a host takes no new work while its health check fails, or after it has crashed repeatedly."""
 
 from __future__ import annotations
 
@@ -9,8 +9,11 @@ from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import EndedBy, Host, Sickness, TroubleKind
 
 PROBLEMS = ("agent-health-check", "agent-unchecked")
+"""The kinds of problem with which `status` reports a failing health check."""
 MAX_REST_S = 3_600
+"""The longest time for which a host that keeps crashing takes no work."""
 DAY_S = 86_400
+"""The window within which a host's crashes are counted together."""
 
 
 def check_sick_hosts(facts: Facts) -> Iterator[Breach]:

@@ -1,4 +1,4 @@
-"""Judges an agent with a slow disk: `status` names its host, and that host is the last to get work."""
+"""Checks that `status` names a host with a slow disk, and that this host is the last to get work."""
 
 from __future__ import annotations
 
@@ -11,11 +11,15 @@ from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import NEVER, Host, Process, Trouble, TroubleKind
 
 NOTICE_S = 2 * PATIENCE_S
-"""An agent whose tasks cause no records writes once a minute, and needs three samples."""
+"""The time that the cluster gets to notice a slow disk. An agent whose tasks cause no records writes once a minute, and
+needs three samples.
+"""
 SYNCS_BETWEEN_TASKS = 4
-"""A host waits for about so many syncs from the end of one process to the start of the next, and is not idle."""
+"""The approximate number of syncs from the end of one process to the start of the next. The host is not idle
+meanwhile.
+"""
 SLOW_SYNC_S = 0.3
-"""Less slowness need not be noticed."""
+"""The least delay of a sync that the cluster must notice."""
 
 
 def check_slow_hosts(facts: Facts) -> Iterator[Breach]:

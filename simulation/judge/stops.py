@@ -1,4 +1,6 @@
-"""An orderly stop of a host signals every task before the power goes. That it fails no batch is in batches.py."""
+"""Checks that a host's orderly shutdown signals every task before the power goes off. batches.py checks that the
+shutdown fails no batch.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,7 @@ from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import NEVER, Host, Stop
 
 EXIT_S = 0.5
-"""The power goes within this time after the agent's exit, with which the host's absence begins."""
+"""The most time from the agent's exit, with which the host's absence begins, until the power goes off."""
 
 
 def check_stops(facts: Facts) -> Iterator[Breach]:

@@ -1,4 +1,6 @@
-"""What a replicated store relies on: its members keep their addresses, and the cluster's stops leave it a quorum."""
+"""Checks the promises on which a replicated store relies: its members keep their addresses, and the cluster's stops
+leave the store a quorum.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from mesos_actor.simulation.judge.readiness import ready_spans, was_serving
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process
 
 SILENCE_S = 3
-"""The cluster relies on no instance whose host has been without power for so long."""
+"""The time without power after which the cluster must no longer rely on a host's instances."""
 VOLUNTARY = {
     EndedBy.SCHEDULER: (Exemption.UPDATE, Exemption.STOP_FIRST, Exemption.ADDRESS_HAS_MOVED, Exemption.DRAIN),
     EndedBy.MOVE: (Exemption.VOLUME_MOVES,),

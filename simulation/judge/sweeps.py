@@ -1,4 +1,6 @@
-"""What a failed instance may stop: the rest of a sweep goes on, unless too many instances have failed."""
+"""Checks that the rest of a parameter sweep continues after an instance has failed, unless too many instances have
+failed.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import JobTrace, Process
 
 FIRST_INSTANCES = 10
-"""By Exemption.FIRST_TEN_HAVE_FAILED."""
+"""The number of first instances whose failure stops a sweep, by Exemption.FIRST_TEN_HAVE_FAILED."""
 
 
 def excuse_of_stop(

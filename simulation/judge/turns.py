@@ -1,4 +1,6 @@
-"""Who goes next: a user's own batches in order, backfill that delays nobody, and overdue jobs first."""
+"""Checks the order in which jobs start: a user's own batches go in order, backfill delays nobody, and overdue jobs go
+first.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +14,21 @@ from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Host, JobTrace, Process
 
 MAX_CHECKED = 20
-"""Starts of one job that are checked. Each check reads the whole ledger."""
+"""The most starts of one job that are checked. Each check reads the whole ledger."""
 MAX_JOBS = 100
-"""With more jobs than this, only the first ones are checked, for the same reason."""
+"""The most jobs that are checked, since each check reads the whole ledger."""
 SLIP_S = 10
 """How much later than planned a start may come, since tasks take a moment to start and to end."""
 SOMEDAY = 1e9
-"""The end of a task without a time limit. Capacity is kept for that end, and nobody can say until when."""
+"""The end time that stands in for a task without a time limit. Capacity is kept for that end, and nobody can say until
+when.
+"""
 NOTEBOOK_S = 300
-"""A task without a time limit that has run for this long may be taken for one that never ends."""
+"""The run time after which a task without a time limit may be taken for one that never ends."""
 SAME_MOMENT_S = 0.05
+"""The largest gap between two events that count as simultaneous."""
 AGING_S = 60
-"""The leader looks for overdue jobs about once a minute."""
+"""The approximate interval at which the leader checks for overdue jobs."""
 
 
 def check_turns(facts: Facts) -> Iterator[Breach]:
@@ -40,7 +45,7 @@ def check_turns(facts: Facts) -> Iterator[Breach]:
 
 
 def _sample(processes: list[Process]) -> list[Process]:
-    """At most MAX_CHECKED of them, evenly spread."""
+    """Return at most MAX_CHECKED of the processes, evenly spread."""
     return processes[:: 1 + len(processes) // (MAX_CHECKED + 1)]
 
 

@@ -9,7 +9,7 @@ from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskNeeds
 from mesos_actor.simulation.judge.record import Host, JobTrace, Record
 
 IDLE_S = 60
-"""On a sound and empty cluster, a job that can start does so well within this time."""
+"""The time well within which a job that can start does so on a healthy and empty cluster."""
 
 
 def find_unfit_jobs(record: Record) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""What becomes of a service's update: it begins, it goes on to the last instance, and if it fails it is rolled back."""
+"""Checks that a service's rolling update begins, continues to the last instance, and is rolled back if it fails."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from mesos_actor.simulation.judge.readiness import is_ready_throughout
 from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Version
 
 SETTLED_S = 180
-"""An update is judged only if the one before it has had this long."""
+"""The least time since the previous update for an update to be checked."""
 STEP_S = 10
 """The time for a new instance to get ready and for the old one to be stopped, beside what the file asks for."""
 
@@ -72,7 +72,7 @@ def _check_beginning(facts: Facts, job: JobTrace, version: Version) -> Iterator[
 
 
 def _check_progress(facts: Facts, job: JobTrace, previous: Version, version: Version) -> Iterator[Breach]:
-    """An update of a healthy service does not stand still while an instance has the old version."""
+    """An update of a healthy service does not stall while an instance has the old version."""
     file = version.file
     assert isinstance(file, ServiceFile) and isinstance(previous.file, ServiceFile)
     if file.scale or file.every_host or file.update.canary or file.container or file.mounts or not file.is_foreseeable:

@@ -1,4 +1,4 @@
-"""Judges a record against all promises."""
+"""The judge's entry point, which checks the record of a run against all of the cluster's promises."""
 
 from __future__ import annotations
 
@@ -50,6 +50,7 @@ CHECKS = (
     check_slow_hosts,
     check_restores,
 )
+"""The functions that check the promises. Each yields the breaches of one subject."""
 
 
 def judge(record: Record) -> list[Breach]:

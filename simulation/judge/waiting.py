@@ -1,4 +1,6 @@
-"""Work that fits starts, a service that has run comes back, and `status` tells when either cannot be."""
+"""Checks liveness: work that fits starts, a service that has run comes back, and `status` reports when either is
+impossible.
+"""
 
 from __future__ import annotations
 
@@ -17,15 +19,17 @@ from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
 
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
-"""The kinds of problem by which `status` tells of a lost host."""
+"""The kinds of problem with which `status` reports a lost host."""
 TOGETHER_S = 1
-"""The leader may hear in any order of starts that are this close."""
+"""The largest gap between two starts of which the leader may learn in either order."""
 PAST_USE_S = 7 * 24 * 3_600
-"""Past use adds at most the time so far, divided by this, to somebody's share."""
+"""The time scale of past use in fair share. Past use adds at most the time so far, divided by this, to somebody's
+share.
+"""
 
 
 class Debt(NamedTuple):
-    """A start that the cluster owes a job."""
+    """A task's start that is due: the cluster owes it to a waiting job."""
 
     promise: Promise
     why: str
@@ -415,7 +419,9 @@ def check_status(facts: Facts) -> Iterator[Breach]:
 
 
 def _is_news(facts: Facts, request: ResourceRequest, time_s: float) -> bool:
-    """A service that lacks all its instances is a problem. A batch is one if no host could ever take it."""
+    """Whether `status` must report the request: that of a service that lacks all its instances, or of a batch that no
+    host could ever take.
+    """
     if not isinstance(request.shape, TaskSection):
         return (not request.host or request.shape.uses_volumes) and not request.job.file.parent
     idle = Vacancies(facts, [host for host in facts.record.hosts if host.since_s <= time_s], (), -NEVER)

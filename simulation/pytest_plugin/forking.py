@@ -1,4 +1,6 @@
-"""Forks masters and agents from a zygote (`apps/daemon_zygote.py`), because imports are most of their start."""
+"""Forks the masters and agents of a test's real cluster from a zygote (`apps/daemon_zygote.py`), because imports take
+most of their start-up time.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ _MAX_STATUS_BYTES = 16
 
 
 class ForkRequest(msgspec.Struct):
-    """What a child of the zygote is to become. It is sent as one line of JSON."""
+    """A request to the zygote (a fork server) to fork a master or an agent. It is sent as one line of JSON."""
 
     command: list[bytes]
     environment: dict[bytes, bytes]
@@ -34,7 +36,9 @@ class ForkRequest(msgspec.Struct):
 
 
 class ForkedProcess:
-    """Stands in for `Popen`. The daemon's parent sends its exit status, and kills it if this program ends first."""
+    """A handle like `Popen` for a daemon that was forked from the zygote. The daemon's parent sends its exit status,
+    and kills it if this program ends first.
+    """
 
     def __init__(self, pid: int, connection: socket.socket) -> None:
         self.pid = pid

@@ -27,17 +27,23 @@ from mesos_actor.simulation.pytest_plugin.local_scheduler import LocalScheduler
 
 F = TypeVar("F", bound=Framework)
 END_LIMIT_S = 10.0
+"""The timeout of a command that collects details for a failure report."""
 LOOK_AGAIN_S = 0.01
+"""The polling interval while the cluster waits for a condition."""
 LOG_LINES = 12
-"""Log lines per process in a failure report."""
+"""The most log lines of each process in a failure report."""
 MAX_FAILED_TASKS = 3
-"""How many tasks' last lines a failure report has."""
+"""The most failed tasks whose last lines are in a failure report."""
 AGENTS = 2
+"""The default number of agents."""
 RESOURCES = "cpus:2;mem:512"
+"""The default resources of each agent."""
 
 
 class LocalMember(LocalProcess):
-    """A real master or agent. It is an `AnyMember`, and also has a `pid` and the path of its `log`."""
+    """The real process of a master or an agent in a `LocalCluster`. It is an `AnyMember`, and also has a `pid` and the
+    path of its `log`.
+    """
 
     is_forked = False
     """Whether its starts are forks, where possible; see `fork` of `LocalCluster`."""

@@ -1,4 +1,4 @@
-"""A scheduler on a test's real cluster. It runs in a thread, so that the test can look at its object."""
+"""Runs a scheduler against a test's real cluster, in a thread, so that the test can inspect the scheduler object."""
 
 from __future__ import annotations
 
@@ -15,10 +15,13 @@ from mesos_actor.runtime.session import Session, running
 
 F = TypeVar("F", bound=Framework)
 END_LIMIT_S = 15.0
+"""The longest wait for a scheduler's thread to start or to end."""
 
 
 class LocalScheduler(Generic[F]):
-    """The real `AnyScheduler`. Its runs share `state_dir`."""
+    """A scheduler that runs in a thread against a test's real cluster, and can crash and restart. It implements
+    `AnyScheduler`, and its runs share `state_dir`.
+    """
 
     framework: F
 

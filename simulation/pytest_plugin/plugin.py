@@ -29,15 +29,17 @@ if TYPE_CHECKING:
     from mesos_actor.simulation.runs.replay import Replay
 
 _SIMULATOR = "mesos_actor.simulation.recording"
-"""This module is loaded as soon as a test module imports the simulator."""
+"""The name of a module that is loaded as soon as a test module imports the simulator."""
 DOUBTS = "what this passed simulation does not show"
 """The title of a section of a test's report, and of the summary of these sections."""
 MARK = "sim(**arguments): arguments of mesos_actor.testing.cluster for the fixture `sim`; `chances=` draws faults"
+"""The declaration of the pytest marker `sim`."""
 
 
 class _PlainFinder:
-    """Finds our modules as if pytest's import hook were not there. That hook compiles every module of a plugin's
-    distribution anew, to rewrite the assertions, which takes seconds."""
+    """An import finder that loads our modules as if pytest's import hook were not there. That hook compiles every
+    module of a plugin's distribution anew, to rewrite the assertions, which takes seconds.
+    """
 
     def find_spec(self, name: str, path: Sequence[str] | None = None, target: Any = None) -> ModuleSpec | None:
         if not name.startswith("mesos_actor."):

@@ -33,12 +33,16 @@ from mesos_actor.simulation.world.kernel import ActorFailed
 from mesos_actor.simulation.world.plan import Plan, SeededPlan
 
 STEPS = "paste the steps above into a test, after `from mesos_actor.testing import Plan, RandomFaults`"
+"""The advice on how to repeat the failure of a state machine."""
 MAX_TRACE_LINES = 20_000
+"""The most lines of the trace in a failure report."""
 OUTPUT_LINES = 10
+"""The most lines of a failed task's output in a failure report."""
 SHRINK_RUNS = 200
+"""The most reruns of a test that search for the faults which its failure needs."""
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+\b")
 SHRINK_S = 20.0
-"""Limits on the number and total CPU time of reruns that find the faults which a failure needs."""
+"""The most CPU time of the reruns that search for the faults which a failure needs."""
 
 
 def make_sim(item: Any, seed: int) -> SimCluster:
@@ -52,7 +56,9 @@ def make_sim(item: Any, seed: int) -> SimCluster:
 
 
 class Failure:
-    """The failure of one test. Under hypothesis the latest cluster is that of the smallest example, which runs last."""
+    """The builder of the report and the replay file for one failed simulation test. Under hypothesis the latest cluster
+    is that of the smallest example, which runs last.
+    """
 
     def __init__(self, item: pytest.Item, recording: Recording, error: BaseException) -> None:
         self._item = item

@@ -1,4 +1,4 @@
-"""Writes the record of a simulated run, which is all that the judge gets to see.
+"""Writes the record of a simulated run, which is the only input of the judge (the checker of the promises).
 
     ledger.py     the processes that the hosts have really run
     requests.py   the files and requests that people have sent, read from the wire

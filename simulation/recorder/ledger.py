@@ -1,4 +1,4 @@
-"""The ledger: every process of a task that a simulated host has really started."""
+"""Records the ledger: the list of all task processes that the simulated hosts have really started."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from mesos_actor.simulation.world.pulls import FakeWait
 from mesos_actor.simulation.world.schedule import START_US
 
 ADDRESS_WAIT_S = 31
-"""A task waits 30 s for the addresses of services, and then fails."""
+"""The longest wait of a task for the addresses of services, with slack: the task fails after 30 s."""
 _KILLERS = {"": EndedBy.SCHEDULER, DRAIN: EndedBy.DRAIN, PREEMPTION: EndedBy.PREEMPTION, VOLUME_MOVE: EndedBy.MOVE}
 
 
@@ -52,7 +52,9 @@ def ports_of(resources: Resources) -> list[int]:
 
 
 class Ledger:
-    """Has each host keep its containers, and notes who asks for which task to be killed."""
+    """The recorder of all task processes in a simulated cluster. It has each host keep its containers, and notes who
+    requests each kill.
+    """
 
     def __init__(self, sim: SimCluster) -> None:
         self._sim = sim

@@ -44,7 +44,7 @@ class _Probed:
 
 
 class Readiness:
-    """Listens to the probes of all hosts."""
+    """A recorder that listens to the probes of all simulated hosts, and works out when each container was ready."""
 
     def __init__(self, sim: SimCluster) -> None:
         self._sim = sim

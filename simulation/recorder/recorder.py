@@ -1,4 +1,4 @@
-"""Keeps the record of one simulated cluster."""
+"""Assembles the record of one simulated cluster for the judge, from its processes, requests and faults."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ from mesos_actor.simulation.world.trace import Event
 
 
 class Recorder:
-    """Make it before the cluster has an agent."""
+    """The recorder of a simulated cluster's processes, requests and faults, for the judge. Create it before the cluster
+    has an agent.
+    """
 
     def __init__(self, sim: SimCluster) -> None:
         self._sim = sim
@@ -131,8 +133,9 @@ def _rental_of(instance: Instance) -> Rental:
 
 
 class TroubleWatch(ClusterInvariant):
-    """Lets the recorder look at the cluster once a second, and whenever a process or a link has changed. It has no
-    name, because it finds no fault itself."""
+    """A pseudo-invariant that makes the recorder poll the simulated cluster once a second, and whenever a process or a
+    link has changed. It has no name, because it finds no violation itself.
+    """
 
     looks_at = (
         "timer batch",

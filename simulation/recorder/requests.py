@@ -1,4 +1,5 @@
-"""Reads from the wire what people have submitted and requested, and when the cluster has confirmed it.
+"""Records, from the messages in a simulated cluster, which jobs and requests people have sent, and when the cluster has
+confirmed them.
 
 So the judge sees a job however it has come: by a step of a workload, from a test's own client, or from a cron job.
 """
@@ -65,7 +66,7 @@ from mesos_actor.simulation.judge.record import (
 from mesos_actor.simulation.recorder.ledger import ports_of
 
 SCHEDULERS = "schedulers"
-"""How the names of the hosts begin on which the masters run the jobs' schedulers."""
+"""The prefix of the names of the hosts on which the masters run the jobs' schedulers."""
 OF_GROUPS = ("time_limit", "max_running")
 """The keys of `update JOB` that apply to every group of the batch."""
 UNCERTAIN = ("unavailable", "unknown-framework")
@@ -75,6 +76,7 @@ REQUESTS = (
     *(MarkAgentGone, UpdateQuotas, UpdateTimeLimit, SetRoleWeight, ApplyPool, RemovePool, MoveVolume, ChangeResources),
     *(ApplyTeams, ReleaseRestored, PutSecret, RemoveSecret),
 )
+"""The classes of the request messages that are recorded."""
 
 
 class _Operation(NamedTuple):
@@ -86,7 +88,9 @@ class _Operation(NamedTuple):
 
 
 class Requests:
-    """Fills a record with jobs and requests."""
+    """A recorder that listens to a simulated cluster's messages, and adds the submitted jobs and people's requests to
+    the judge's record.
+    """
 
     def __init__(self, sim: SimCluster, record: Record) -> None:
         self._sim = sim

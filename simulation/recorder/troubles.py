@@ -1,4 +1,4 @@
-"""Notes what goes wrong around a simulated cluster, whether a plan has caused it or a test by hand."""
+"""Records the faults (troubles) around a simulated cluster, whether a fault plan has caused them or a test by hand."""
 
 from __future__ import annotations
 
@@ -17,16 +17,19 @@ from mesos_actor.simulation.world.agent_ports import passes_by_default
 from mesos_actor.simulation.world.host import Host
 
 FIRST_ELECTION_S = 3
+"""The time within which a new cluster's first election does not count as a trouble."""
 SLOW_DISK_US = 3 * SECOND_US
-"""A host whose write takes longer than this is in trouble."""
+"""The duration of a write above which its host counts as in trouble."""
 SLOW_HANDLER_US = SECOND_US
-"""A host that needs longer for each message counts as frozen, and not only as slow."""
+"""The time for each message above which a host counts as frozen, and not only as slow."""
 MERGED_S = 5
-"""Troubled messages of one host that follow each other within this time are one trouble."""
+"""The largest gap between two faulty messages of one host that count as one trouble."""
 
 
 class Troubles:
-    """The troubles of one cluster. Call `look` whenever one may have begun or ended."""
+    """A recorder of the periods in which faults affect one simulated cluster. Call `look` whenever such a period may
+    have begun or ended.
+    """
 
     def __init__(self, sim: SimCluster) -> None:
         self.gone_s: dict[str, float] = {}

@@ -14,7 +14,9 @@ from mesos_actor.protocol.messages.lane import LaneFrame
 
 
 class CallEvent(NamedTuple):
-    """A call has reached the incarnation `task_id`, or its result has reached the caller."""
+    """An event in a simulation's trace: a call has reached the incarnation `task_id` of a user's actor, or the call's
+    result has reached the caller.
+    """
 
     task_id: str
     text: str
@@ -29,7 +31,9 @@ class _CallId(NamedTuple):
 
 
 class CallReader:
-    """Takes the frames in the order of their arrival. What a frame repeats is told only once."""
+    """A parser that extracts calls of users' actors, and their results, from frames in the order of their arrival. A
+    retransmission is reported only once.
+    """
 
     def __init__(self) -> None:
         self._texts: dict[_CallId, str] = {}

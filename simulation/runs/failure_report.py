@@ -24,16 +24,19 @@ from mesos_actor.simulation.world.trace import HUMBLE, OFTEN, Event
 from mesos_actor.simulation.world.world import World
 
 MAX_LINES = 8
+"""The most events that a report shows. With the other limits, a report fits one screen."""
 MAX_FAULTS = 3
+"""The most faults that a report lists before it abbreviates, and the most sentences about failed tasks."""
 MAX_TASKS = 4
+"""The most tasks that one sentence of a report names."""
 MAX_COLUMNS = 120
-"""What a report shows of the events, of the faults, of the tasks in a sentence, and of a line: one screen in all."""
+"""The width of a report's lines."""
 _WORD = re.compile(r"[\w.:\-]+")
 _WELL = (TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING, TaskState.FINISHED)
 _UNTOLD = ("operation_id", "filters", "origin", "timestamp_us", "incarnation")
 _LONGEST = 48
 MAX_ARROWS = 150
-"""Only this many of the latest arrows are drawn, to keep the diagram readable."""
+"""The most arrows in a sequence diagram. Only the latest are drawn, to keep the diagram readable."""
 _LANE = 210
 _ROW = 26
 _TOP = 60
@@ -41,7 +44,9 @@ _LEFT = 110
 
 
 class Told(msgspec.Struct, frozen=True):
-    """One line of a report: source host, destination host (the same for a local event) and text."""
+    """One event in the report of a failing simulation: source host, destination host (the same for a local event) and
+    text.
+    """
 
     time_us: int
     source: str

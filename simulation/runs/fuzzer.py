@@ -32,14 +32,15 @@ from mesos_actor.simulation.runs.trial import Broken, Trial, TrialRun, play
 CHUNK = 8
 """The most seeds that one process is given at a time."""
 AHEAD = 4
-"""Chunks that wait for each process, so that none is idle."""
+"""The number of chunks of seeds that are queued for each process, so that no process is idle."""
 HASH_SEEDS = ("0", "1", "2", "3")
+"""The values of PYTHONHASHSEED under which `check` compares the runs of a seed."""
 CHECK_LIMIT_S = 600
 """How long one process of `check` may take."""
 
 
 class Seen(msgspec.Struct):
-    """Statistics of a set of runs."""
+    """The statistics of a set of fuzzer runs: faults, rare branches, failures and reached lines."""
 
     runs: int = 0
     events: int = 0
@@ -202,7 +203,7 @@ def _parts(seeds: range, jobs: int, play_chunk: Callable[[range], Seen]) -> Iter
 
 
 class FailingRun(msgspec.Struct):
-    """A failing run and the result of shrinking it."""
+    """A failing run of the simulator's fuzzer, and the result of shrinking that run."""
 
     trial: Trial
     broken: Broken

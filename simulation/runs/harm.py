@@ -1,4 +1,6 @@
-"""Measures what a day has cost each job: the time in which a service was down, and the work that a batch repeated."""
+"""Measures what the faults of a simulated day have cost each job: a service's downtime, and the work that a batch
+repeated.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +17,18 @@ from mesos_actor.simulation.world.faults import AnyFault, Isolate
 
 
 class Downtime(NamedTuple):
-    """Of one service, from when its first instance was ready."""
+    """The downtime of one service in a simulated day, counted from when its first instance was ready."""
 
     down_s: float
-    """No ready instance could be reached."""
+    """The seconds in which no ready instance could be reached."""
     short_s: float
-    """Fewer could be reached than its file asks for. This includes `down_s`."""
+    """The seconds in which fewer instances could be reached than the service's file asks for. This includes
+    `down_s`.
+    """
 
 
 class Repeats(NamedTuple):
-    """Of one batch, or of all runs of a cron job."""
+    """The work that one batch, or all runs of a cron job, had to repeat in a simulated day."""
 
     tasks: int
     """The attempts after which their instance started again."""
@@ -35,7 +39,7 @@ class Repeats(NamedTuple):
 
 
 class Harm(NamedTuple):
-    """What one day has done to the jobs, by their names."""
+    """The downtime and the repeated work that the faults of one simulated day have caused, by job name."""
 
     services: dict[str, Downtime]
     batches: dict[str, Repeats]

@@ -1,4 +1,4 @@
-"""Measures which lines of the pure code the search has reached, for `mesos-actor sim --reach`.
+"""Measures the line coverage of the simulator's random runs in the pure code, for `mesos-actor sim --reach`.
 
 Only lines inside functions count, since importing a module runs all the others. From Python 3.12 on, a line costs time
 only when it first runs. With Python 3.11, measuring makes a search several times slower.
@@ -16,10 +16,11 @@ from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
 PACKAGE = Path(__file__).parents[2]
+"""The directory of the package `mesos_actor`."""
 PURE_FOLDERS = ("actors", "features", "raft")
-"""Without the `shell/` of each feature."""
+"""The folders whose coverage is measured, without the `shell/` of each feature."""
 MONITORING_TOOL_ID = 4
-"""Python reserves 0 to 2 for debuggers, coverage.py and profilers."""
+"""The tool id for `sys.monitoring`. Python reserves 0 to 2 for debuggers, coverage.py and profilers."""
 
 Lines = dict[str, set[int]]
 """A module's path, as the interpreter knows it -> numbers of lines."""
@@ -62,10 +63,10 @@ def record_lines(reached: Lines) -> Iterator[None]:
 
 
 class FunctionReach(NamedTuple):
-    """The lines of one function, including those of the functions inside it."""
+    """The line coverage of one function, including the functions nested in it."""
 
     module: PurePosixPath
-    """Such as `actors/master.py`."""
+    """The path of the function's module, such as `actors/master.py`."""
     name: str
     lines: set[int]
     missed: set[int]

@@ -16,16 +16,19 @@ from mesos_actor.simulation.runs.trial import Broken, Trial
 from mesos_actor.simulation.world.faults import AnyFault
 
 FORMAT = 1
+"""The version of the format of replay files."""
 DIRECTORY = ".sim-failures"
 """Where failing runs are written, below the working directory."""
 MAX_BYTES = 16 << 20
-"""Longer files are refused."""
+"""The size of the largest replay file that is read."""
 _INNERMOST = re.compile(r"(?<=[\[{])\n((?:.*[^\[{\n]\n)*?.*[^\[{\n])\n *(?=[\]}])")
 """The lines of an object or array that contains no other."""
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What the run of a test depends on, apart from its seed and its faults."""
+    """A fingerprint of what a simulated test depends on besides its seed and its faults: Python's string hashes, and
+    the source files.
+    """
 
     string_hash: int
     """The hash of a fixed string. Python orders a set of strings by their hashes, which differ between processes."""
@@ -65,7 +68,9 @@ def _digest_of(file: Path) -> str:
 
 
 class Replay(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A failing run: either a self-contained `trial`, or a `test` with its faults."""
+    """The content of a replay file, which repeats a failing simulation: either a self-contained `trial`, or a `test`
+    with its faults.
+    """
 
     format: int = FORMAT
     version: str = __version__
@@ -83,7 +88,7 @@ class Replay(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
     digest: str = ""
     """The run's digest under the code version that found the failure."""
     origin: Origin | None = None
-    """Of the run of `test`. A trial depends on nothing but mesos-actor."""
+    """The fingerprint of the process and the sources that ran `test`. A trial depends on nothing but mesos-actor."""
     bug: str = ""
     """The planted bug that must be switched on for this to break (tests/simulation/regressions)."""
     note: str = ""

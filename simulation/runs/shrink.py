@@ -44,14 +44,15 @@ T = TypeVar("T")
 MAX_RUNS = 600
 """Maximum runs per shrink. After that, the smallest trial so far is returned."""
 LIMIT_S = 120.0
-"""No run of a shrink begins after this time. A run that never settles is hundreds of times longer than one that fails
-early, so the number of runs alone bounds nothing."""
+"""The time after which the shrinker begins no further run. A run that never settles is hundreds of times longer than
+one that fails early, so the number of runs alone bounds nothing.
+"""
 FEW = 2
-"""A trial with this many faults is small enough."""
+"""The number of faults at which a trial is small enough."""
 DRAWS = 100
 """Random runs for each fault count from 1 to FEW, when nothing else helps."""
 FIRST_DRAWS = 25
-"""Like DRAWS, but tried before anything else."""
+"""The number of random runs for each fault count that are tried before anything else."""
 DIRECTED = 120
 """Number of messages of the fault-free run that are targeted with a single fault, one per run."""
 BEFORE_US = 2_000
@@ -61,15 +62,17 @@ STRETCHES = (0.25, 1, 1, 4, 16)
 LASTING_S = (0.05, 0.3, 1.0, 4.0, 15.0)
 """Durations of a partition or host outage that replaces a message or sync fault."""
 NEEDED_KEYS = ("name", "task", "command", "schedule", "resources", "max", "commands")
-"""No job file or pool's file is valid, or of the same kind, without these."""
+"""The keys that are never removed, since a job file or a pool's file would become invalid, or of another kind."""
 
 
 class Spent(Exception):
-    """The budget of runs or of time is used up."""
+    """The exception that ends shrinking when its budget of runs or of time is used up."""
 
 
 class Shrinker:
-    """Shrinks one trial. `best` is the smallest trial so far that reproduces `broken`."""
+    """A test-case reducer that shrinks one failing trial by delta debugging. `best` is the smallest trial so far that
+    reproduces `broken`.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,6 @@
-"""Tells a broken promise as a story: the hosts, the job files, what happened, and who ran where."""
+"""Writes a readable report of a simulated run that has broken a promise: the hosts, the job files, the events, and a
+timeline of the tasks.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +24,11 @@ from mesos_actor.simulation.world.faults import AnyFault, Counted
 COLUMNS = 48
 """The width of the timeline's bars."""
 MAX_ROWS = 24
+"""The most hosts that a report lists, and the most processes in its timeline."""
 MAX_FILES = 6
+"""The most job files that a report shows."""
 MAX_EVENTS = 20
+"""The most steps and faults that a report lists."""
 _MARKS = {EndedBy.NOBODY: ">", EndedBy.ITSELF: "|"}
 
 

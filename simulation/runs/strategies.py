@@ -51,33 +51,49 @@ SIM_SETTINGS = settings(
 """Hypothesis settings for simulations: no deadline, and no explain phase, which costs more runs than the search."""
 
 MAX_SEED = 1 << 20
+"""The largest seed that a strategy draws."""
 ENABLING_CHANCE = {"crash": 0.85, "lose": 0.7, "drop": 0.7}
-"""Of the kinds of fault that most mistakes need. Every other kind is enabled in half of the examples."""
+"""The probability that an example enables each of the kinds of fault that most mistakes need. Every other kind is
+enabled in half of the examples.
+"""
 STRANDING_CHANCE = 0.35
-"""Of an outage that is aimed at a task. Other faults, such as a failover, keep some of these from having an effect."""
+"""The probability of an outage that is aimed at a task. Other faults, such as a failover, keep some of these from
+having an effect.
+"""
 EVICTION_CHANCE = 0.3
-"""Of each of the ways in which other people take a task away."""
+"""The probability that an example enables each kind of eviction."""
 MACHINE_FAULTS_S = 60
 """For how long a state machine's plan draws faults. Each example lasts at least this long."""
 STEP_GAPS_S = (0, 0.01, 1, 5, 15, 40, 40)
-"""The most time until a state machine's next step. Some steps race each other; in 40 s a host becomes unreachable."""
+"""The choices for the longest time until a state machine's next step. Some steps race each other; in 40 s a host
+becomes unreachable.
+"""
 FAULT_DELAYS_S = (0, 0.002, 0.1, 2)
-"""The time before a fault. The short ones strike the launches and kills that a step has just caused."""
+"""The choices for the time before a fault. The short ones strike the launches and kills that a step has just caused."""
 FAULT_COUNTS = (0, 1, 1, 2)
-"""Of the faults after one step. The second may strike while the first keeps the scheduler down."""
+"""The choices for the number of faults after one step. The second may strike while the first keeps the
+scheduler down.
+"""
 OUTAGES_S = (0.05, 1, 10, 40)
+"""The choices for the duration of an outage between two steps."""
 ISOLATIONS_S = (40, 100, 400)
-"""A task is unreachable after 30 s. It returns before or after its scheduler has given up waiting."""
+"""The choices for how long a host is cut off. A task is unreachable after 30 s, and returns before or after its
+scheduler has given up waiting.
+"""
 ANY_UPDATE_CHANCE = 0.25
-"""That the next step comes right after the next update. An update UNREACHABLE always brings the next step."""
+"""The probability that the next step comes right after the next status update. An update UNREACHABLE always brings the
+next step.
+"""
 LAST_GAPS = 3
-"""After the last step, so that faults also strike what no later step can repair."""
+"""The number of gaps with faults after the last step, so that faults also strike what no later step can repair."""
 LAST_WAITS_S = (0, 120, 420)
-"""Before the faults end, so that the last outages can outlast a scheduler's patience."""
+"""The choices for the wait before the faults end, so that the last outages can outlast a scheduler's timeouts."""
 STEADY_WITHIN_S = 60
-"""A scheduler that runs for ever may be in the middle of a launch when the time to settle is up."""
+"""The extra time in which a cluster must become steady. A scheduler that runs for ever may be in the middle of a launch
+when the time to settle is up.
+"""
 MAX_MACHINE_AGENTS = 6
-"""A state machine adds no agent beyond this number, apart from those that replace a lost one."""
+"""The most agents that a state machine's cluster grows to, apart from those that replace a lost agent."""
 
 
 def _draw_seeds(draw: st.DrawFn, count: int) -> tuple[int, ...]:
@@ -219,9 +235,9 @@ def _cancel_abandoned_jobs(sim: SimCluster) -> None:
 
 
 class ClusterMachine(RuleBasedStateMachine):
-    """Runs your rules on a simulated cluster under a random fault plan, and checks the invariants throughout. After
-    each step up to two faults strike, and up to 40 s pass. An example lasts at least until the plan's minute is over.
-    Finally faults end, and all work must complete.
+    """A hypothesis state machine that runs your rules on a simulated cluster under a random fault plan, and checks the
+    invariants throughout. After each step up to two faults strike, and up to 40 s pass. An example lasts at least until
+    the plan's minute is over. Finally faults end, and all work must complete.
 
     The faults between steps are the methods from `submit` to `start_framework`, drawn from the plan's seed. They are no
     rules, so that hypothesis spends every step on yours. Override a method with one that does nothing to leave its

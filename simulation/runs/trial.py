@@ -37,7 +37,9 @@ from mesos_actor.simulation.world.plan import Plan
 from mesos_actor.simulation.world.world import InvariantViolation, NotReached
 
 HISTORY_MS = 400 * 24 * 3_600_000
+"""The retention of the task history, in a trial that keeps one."""
 HEALTH_CHECK_SETTINGS = {"health_check_interval_ms": 10_000, "health_check_timeout_ms": 5_000}
+"""The agent settings for the interval and the timeout of a host's health check."""
 CALM_BOUND_S = 1_500.0
 """Virtual time after the last fault in which all work must complete: 15 minutes until a framework reconciles all tasks,
 10 minutes for an agent to return, and the work itself."""
@@ -45,13 +47,15 @@ OVERTIME_S = 1_200.0
 """For how long late work may go on without faults before it counts as never done. One reconciliation fits in."""
 
 FORGETFUL_MASTER = {"max_completed_frameworks": 2, "max_completed_tasks_per_framework": 20}
+"""The settings of a master that remembers only a few ended jobs and tasks."""
 FORGETFUL_AGENT = {"gc_interval_ms": 5_000, "max_completed_tasks": 5}
+"""The settings of an agent that collects garbage often, and remembers only a few ended tasks."""
 GPUS_BY_RACK = {"a": {"gpu": "a100", "gpu_mem": "40960"}, "b": {"gpu": "v100", "gpu_mem": "16384"}}
-"""The attributes of a machine that has GPUs."""
+"""A rack -> the attributes of its machines that have GPUs."""
 
 
 class Machine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """A host with an agent that differs from the others."""
+    """The specification of one simulated host whose agent differs from the trial's equal agents."""
 
     resources: str
     """As for `mesos-actor start --resources`."""
@@ -68,7 +72,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
 
 
 class ClusterShape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The cluster of a trial."""
+    """The specification of a trial's simulated cluster: its masters, agents and settings."""
 
     masters: int = 3
     """The number of masters."""
@@ -168,7 +172,9 @@ def _install_gpu_driver(agent: SimAgent) -> None:
 
 
 class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Everything that determines a run, apart from the code."""
+    """The specification of one simulation run as plain data: cluster, workload, faults and seed. With the code, it
+    determines the run.
+    """
 
     seed: int = 0
     """Determines the random choices of the world and its actors."""
@@ -187,7 +193,9 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Broken(msgspec.Struct, frozen=True):
-    """A violated property. `what` is the name of an invariant or a promise, `liveness`, `actor-failed` or `outcome`."""
+    """The description of the property that a failing simulation has violated. `what` is the name of an invariant or a
+    promise, `liveness`, `actor-failed` or `outcome`.
+    """
 
     what: str
     text: str
@@ -205,7 +213,7 @@ def _plain_words(text: str) -> set[str]:
 
 
 class TrialRun:
-    """The execution of a trial. `error` is the error that ended it, if any."""
+    """One execution of a trial on a simulated cluster. `error` is the error that ended it, if any."""
 
     def __init__(self, trial: Trial, plan: Plan | None = None) -> None:
         """`plan`, which draws faults at random, replaces the trial's own faults."""
@@ -285,7 +293,7 @@ class TrialRun:
 
 
 class WrongOutcome(AssertionError):
-    """All work ended, but with the wrong result."""
+    """The error for a simulation in which all work ended, but with the wrong result."""
 
 
 def _give_overtime(sim: SimCluster, for_s: float) -> bool:

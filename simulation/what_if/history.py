@@ -16,6 +16,7 @@ from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.simulation.what_if.workload import MAX_JOBS, LoggedJob, Size, Workload
 
 MIB = 1 << 20
+"""The bytes in a mebibyte."""
 
 
 class _ResourceRequest(msgspec.Struct, frozen=True):
@@ -39,7 +40,9 @@ class _Run(NamedTuple):
 
 
 class HistoryReader:
-    """Takes the rows of the table `tasks` page by page, and keeps two numbers of each."""
+    """A reader that rebuilds submitted jobs from the history's table `tasks`. It takes the rows page by page, and keeps
+    two numbers of each.
+    """
 
     def __init__(self) -> None:
         self._workload = Workload()
@@ -47,7 +50,7 @@ class HistoryReader:
         self._row_count = 0
 
     def add_rows(self, rows: Iterable[Mapping[str, Any]]) -> None:
-        """Raises InvalidInput if there are too many."""
+        """Add one page of rows. Raises InvalidInput if there are too many."""
         for row in rows:
             self._row_count += 1
             if self._row_count > MAX_JOBS:

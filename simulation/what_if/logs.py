@@ -19,14 +19,21 @@ from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.simulation.what_if.workload import HostGroup, LoggedJob, Size, Workload, parse_hosts
 
 CSV_COLUMNS = ["submit_s", "run_s", "limit_s", "tasks", "cpus", "mem_mib", "gpus", "user", "role"]
-"""The last one is optional."""
+"""The columns of a job log in our CSV format. The last is optional."""
 SWF_FIELDS = 18
+"""The number of fields in a record of SWF."""
 SWF_PARTIAL_STATUSES = (2, 3, 4)
+"""The statuses with which SWF marks a record of a partial execution."""
 SWF_PROCESSOR = Size(MILLI, 32, 0)
-"""Most logs do not know a job's memory, so it gets too little to matter."""
+"""The resources that one processor of an SWF log stands for. Most logs do not know a job's memory, so it gets too
+little to matter.
+"""
 GZIP_MAGIC = b"\x1f\x8b"
+"""The first bytes of a gzip file."""
 MAX_LINE_CHARS = 65_536
+"""The length at which a log's line is refused."""
 MAX_NUMBER = 1e15
+"""The largest magnitude of a number in a log."""
 
 
 def read_log(path: Path, max_jobs: int = 0) -> Workload:
@@ -55,7 +62,7 @@ def _read_lines(path: Path) -> Iterator[str]:
 
 
 class _LogReader:
-    """The first record decides the format."""
+    """A parser of a job log in SWF or CSV. The first record decides the format."""
 
     def __init__(self) -> None:
         self.workload = Workload()

@@ -1,4 +1,5 @@
-"""Draws a replay as SVG: the use, the queue and each job's wait over one axis of time, coloured by width.
+"""Draws the replay of a job log as SVG: utilization, queue length and each job's wait over one time axis, coloured by
+the jobs' widths.
 
 The SVG is written directly, because a plain installation has no plotting library.
 """
@@ -14,27 +15,35 @@ from mesos_actor.simulation.what_if.replay import JobOutcome, Period
 from mesos_actor.simulation.what_if.report import WIDTH_NAMES, ReplayReport, width_class_of, width_of
 
 COLOURS = ("#56b4e9", "#009e73", "#e69f00", "#b8336a")
-"""From narrow to wide."""
+"""The colour of each class of job width, from narrow to wide."""
 LEFT = 56
+"""The left margin of the charts, in pixels."""
 TOP = 84
+"""The top margin of the first chart, in pixels."""
 PANEL_WIDTH = 880
+"""The width of a chart, in pixels."""
 PANEL_HEIGHT = 150
+"""The height of a chart, in pixels."""
 PANEL_PITCH = 200
+"""The vertical distance from one chart to the next, in pixels."""
 BINS = 440
+"""The number of equal intervals into which the time axis is divided."""
 MAX_TICKS = 5
+"""The most ticks on a vertical axis. The time axis has up to three times as many."""
 
 Layers = dict[str, list[float]]
 """Class of width -> a mean value for each interval of time."""
 
 
 class Unit(NamedTuple):
-    """A unit of time."""
+    """A unit of time for a chart's axis, with its name and its length in seconds."""
 
     name: str
     seconds: int
 
 
 UNITS = (Unit("days", 86_400), Unit("hours", 3_600), Unit("minutes", 60), Unit("seconds", 1))
+"""The units of time for an axis, the longest first."""
 
 
 def _choose_unit(longest_s: float) -> Unit:

@@ -32,36 +32,47 @@ from mesos_actor.simulation.world.kernel import WorldSettings
 from mesos_actor.simulation.world.process import is_dead_timer
 
 DAY_MS = 86_400_000
+"""The milliseconds in a day."""
 QUIET_MASTER = {
     "ping_interval_ms": DAY_MS,
     "framework_heartbeat_ms": DAY_MS,
     "allocation_interval_ms": DAY_MS,
     "registry_max_age_ms": DAY_MS,
 }
+"""The master's settings in a replay. Nothing fails there, so the checks for failures can be rare."""
 QUIET_AGENT = {"gc_interval_ms": DAY_MS, "gc_delay_ms": 0, "max_completed_tasks": 0}
-"""Nothing fails in a replay, so the checks for failures can be rare, and what has ended can be forgotten."""
+"""The agents' settings in a replay. Nothing fails there, so the checks for failures can be rare, and ended tasks can be
+forgotten.
+"""
 OPERATOR = "cluster"
+"""The principal that sends the operator's requests."""
 STEP_S = 3_600
-"""Progress is reported after each step. If the cluster is empty for a whole one, what still waits will never start."""
+"""The virtual time between two progress reports. If the cluster is empty for a whole step, the jobs that still wait
+will never start.
+"""
 ANSWER_WITHIN_S = 600
+"""The most virtual time that the replay waits for the master's answer, or for the agents to register."""
 SWEEP_EVERY_JOBS = 200
+"""The number of started jobs after which dead timers are removed from the event queue."""
 LAST_MOMENT_US = 100
-"""Taken off each run, so that a job that uses all of its time limit ends just before it would be killed."""
+"""The time that is taken off each run, so that a job that uses all of its time limit ends just before it would be
+killed.
+"""
 
 
 class Period(NamedTuple):
-    """When a task or a whole gang ran, in seconds since the first submission."""
+    """The period in which a replayed task or a whole gang ran, in seconds since the first submission."""
 
     start_s: float
     end_s: float
 
 
 class JobOutcome(msgspec.Struct):
-    """What became of a job."""
+    """The outcome of one job in the replay of a job log: whether it was accepted, and when its tasks ran."""
 
     job: LoggedJob
     framework_id: str = ""
-    """Empty if it was refused."""
+    """The job's id; empty if the job was refused."""
     start_s: float | None = None
     """When its first task started."""
     periods: list[Period] = []
@@ -87,7 +98,8 @@ class _Client(BasePort):
 
 
 class Replay:
-    """One replay of a prepared workload, to whose oddities it adds the jobs that did not run as they should.
+    """One replay of a prepared job log on a simulated cluster. It adds the jobs that did not run as they should to the
+    workload's `oddities`.
 
     `settings` are fields of MasterSettings. Raises InvalidInput if the master refuses one of the operator's `requests`.
     """

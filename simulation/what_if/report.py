@@ -1,4 +1,4 @@
-"""The figures of a replay: how much of the cluster was used, and who waited how long."""
+"""The statistics of a job log's replay: the cluster's utilization, and the waiting times by width, user and role."""
 
 from __future__ import annotations
 
@@ -13,14 +13,19 @@ from mesos_actor.simulation.what_if.replay import JobOutcome
 from mesos_actor.simulation.what_if.workload import ODDITIES, LoggedJob, Size, Workload
 
 WIDTH_BOUNDS = {"cpus": (1, 8, 32), "gpus": (0, 1, 4)}
+"""The upper bounds of the classes of job width, for each resource."""
 WIDTH_NAMES = {"cpus": ("1", "2-8", "9-32", "33+"), "gpus": ("0", "1", "2-4", "5+")}
 """The classes of jobs by their width. Each but the last includes its bound."""
 SLOWDOWN_BOUND_S = 10
-"""Shorter jobs count as this long, or they would dominate the mean (Feitelson's bounded slowdown)."""
+"""The least run time in the slowdown's formula, without which short jobs would dominate the mean (Feitelson's bounded
+slowdown).
+"""
 
 
 class Waits(TypedDict):
-    """The waits of some jobs, from submission to the first task's start. Each figure is null if none started."""
+    """Statistics of the waiting times of some replayed jobs, from submission to the first task's start. Each figure is
+    null if none started.
+    """
 
     jobs: int
     """How many were submitted."""
@@ -43,14 +48,14 @@ class Waits(TypedDict):
 
 
 class GroupWaits(Waits):
-    """The jobs of one width, user or role."""
+    """Statistics of the waiting times of the replayed jobs of one width, user or role."""
 
     name: str
     """The width, user or role."""
 
 
 class OddRecords(TypedDict):
-    """Records that were left out or changed, or whose jobs did not run to their end."""
+    """A count of one kind of record in a job log that was left out or changed, or whose job did not run to its end."""
 
     kind: str
     """One word, such as `zero_run_time`, `above_request`, `too_wide`, `refused` or `never_started`."""
@@ -63,7 +68,7 @@ class OddRecords(TypedDict):
 
 
 class PoolComparison(TypedDict):
-    """What pools save, against a fixed cluster in which each always has its `max`."""
+    """A comparison of a replay with pools against a fixed cluster in which each pool always has its `max`."""
 
     host_hours: float
     """The time of all hosts from the first submission to the last end, with their boots and idle times."""
@@ -76,7 +81,7 @@ class PoolComparison(TypedDict):
 
 
 class ReplayReport(Waits):
-    """The result of `what-if`."""
+    """The result of `what-if`: the utilization and the waiting times in the replay of a job log."""
 
     resource: str
     """What use and width are measured in: `gpus` if any job has some, or else `cpus`."""

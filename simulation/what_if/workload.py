@@ -17,7 +17,9 @@ from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.protocol.resources.text import milli_of
 
 MAX_HOSTS = 10_000
+"""The most hosts that a replay simulates."""
 MAX_JOBS = 2_000_000
+"""The most jobs that a replay takes."""
 MAX_SPAN_S = 20 * 365 * 86_400
 """The longest run, and the longest time between two submissions. More than this is a mistake of units."""
 
@@ -40,7 +42,7 @@ ODDITIES = {
 
 
 class Size(NamedTuple):
-    """The resources of a task or a host."""
+    """The cpus, memory and GPUs of a task or a host in the replay of a job log."""
 
     cpus_milli: int
     mem_mib: int
@@ -55,7 +57,7 @@ class Size(NamedTuple):
 
 
 class HostGroup(msgspec.Struct, frozen=True):
-    """Equal hosts."""
+    """A group of identical hosts in the replay of a job log."""
 
     count: int
     size: Size
@@ -69,7 +71,7 @@ class HostGroup(msgspec.Struct, frozen=True):
 
 
 class LoggedJob(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One task, a gang, or an array of independent tasks."""
+    """A job from a job log: one task, a gang, or an array of independent tasks."""
 
     source: str
     """Where a person finds it, such as `line 7`."""
@@ -78,7 +80,7 @@ class LoggedJob(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     run_times_s: tuple[float, ...]
     """One for each task of an array; otherwise just one."""
     size: Size
-    """Of each task."""
+    """The resources of each task."""
     ranks: int = 1
     """How many tasks run together."""
     limit_s: int = 0
@@ -89,14 +91,14 @@ class LoggedJob(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Oddity(msgspec.Struct):
-    """The records of one kind of `ODDITIES`."""
+    """A count of a job log's irregular records of one kind; `ODDITIES` lists the kinds."""
 
     first: str
     count: int = 0
 
 
 class Workload:
-    """Collects jobs, and counts those that are left out or changed."""
+    """The jobs and hosts of a replay, with counts of the log's records that were left out or changed."""
 
     def __init__(self) -> None:
         self.jobs: list[LoggedJob] = []

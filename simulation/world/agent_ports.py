@@ -56,6 +56,7 @@ from mesos_actor.simulation.world.http import AnsweringPort
 Probes = Callable[[StartCheck], bool | None]
 """Decides whether a probe passes now. None: the task does not answer."""
 LOW_BYTES = 1 << 30
+"""The free space below which a simulated disk counts as low."""
 _LOOK_US = int(FULL_LOOK_S * 1_000_000)
 
 
@@ -66,7 +67,7 @@ _LOOK_US = int(FULL_LOOK_S * 1_000_000)
 
 
 class FakeSession(msgspec.Struct):
-    """One session and all the input that it has received."""
+    """One simulated exec session, with all the input that it has received."""
 
     spawn: SpawnExec | OpenAttachment | OpenForward
     wait_status: int | None
@@ -77,7 +78,9 @@ class FakeSession(msgspec.Struct):
 
 
 class FakeExec(AnsweringPort):
-    """`sessions` are those that the agent has not closed. `signal` delivers a signal to a container."""
+    """An agent's simulated port `exec`, which opens sessions in containers. `sessions` are those that the agent has not
+    closed. `signal` delivers a signal to a container.
+    """
 
     def __init__(self, signal: Callable[[SendSignal], None]) -> None:
         self._signal = signal
@@ -153,7 +156,9 @@ def passes_by_default(request: StartCheck) -> bool:
 
 
 class FakeProber:
-    """Asks `probes` for each result, and `gauge` for each number."""
+    """An agent's simulated port `checks`, which calls `probes` for the result of each health check, and `gauge` for
+    each sample of the load.
+    """
 
     def __init__(self, request: StartCheck, probes: Probes, gauge: Callable[[], float | None] = lambda: None) -> None:
         self._gauge = gauge
@@ -178,7 +183,9 @@ class FakeProber:
 
 
 class FakeVolumes(AnsweringPort):
-    """`directories` maps each existing directory to the bytes in it, which a test may set."""
+    """An agent's simulated port `volumes`, which creates and removes the directories of persistent volumes.
+    `directories` maps each existing directory to the bytes in it, which a test may set.
+    """
 
     def __init__(self, directories: dict[VolumeDirectory, int], checkpoints: FakeCheckpoints | None = None) -> None:
         self._checkpoints = checkpoints or FakeCheckpoints()
@@ -200,7 +207,9 @@ class FakeVolumes(AnsweringPort):
 
 
 class Arrival(msgspec.Struct, frozen=True):
-    """A complete copy of a volume's directory. Both directories are named by their versions."""
+    """The record of a complete copy of a volume's directory, which a move has brought to a simulated host. Both
+    directories are named by their versions.
+    """
 
     original: str
     copy: str
@@ -208,7 +217,9 @@ class Arrival(msgspec.Struct, frozen=True):
 
 
 class FakeTransfers(AnsweringPort):
-    """A copy takes COPY_US, and is then added to `arrivals`. The source's endpoint names its directories."""
+    """An agent's simulated port that copies volumes between hosts. A copy takes COPY_US, and is then added to
+    `arrivals`. The source's endpoint names its directories.
+    """
 
     COPY_US = 1_000_000
 
@@ -264,7 +275,9 @@ class FakeTransfers(AnsweringPort):
 
 
 class FakeTemplates(AnsweringPort):
-    """Renders in this process. `files` gets the latest texts of each container."""
+    """An agent's simulated port `templates`, which renders templates in this process. `files` gets the latest texts of
+    each container.
+    """
 
     def __init__(self, files: dict[ContainerId, tuple[str, ...]]) -> None:
         self._files = files
@@ -287,8 +300,9 @@ class FakeTemplates(AnsweringPort):
 
 
 class FakeDisk:
-    """Reports disk usage. `space` returns the free space, and `written` and `files` the usage per sandbox. Call `look`
-    after a change, because the port polls only while the disk is full."""
+    """An agent's simulated port `disk`, which reports disk usage. `space` returns the free space, and `written` and
+    `files` the usage per sandbox. Call `look` after a change, because the port polls only while the disk is full.
+    """
 
     def __init__(
         self,

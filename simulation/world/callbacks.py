@@ -1,4 +1,4 @@
-"""A log of what the callbacks of frameworks and executors really got.
+"""A log of the calls that the callbacks of simulated frameworks and executors have really received.
 
 The trace cannot tell that: a driver drops duplicates and stale updates, and makes some updates itself.
 """
@@ -14,11 +14,11 @@ from mesos_actor.simulation.world.guards import guard_package_of
 from mesos_actor.simulation.world.schedule import Schedule
 
 MAX_CALLBACKS = 20_000
-"""The newest calls that are kept."""
+"""The most calls that the log keeps; the oldest are dropped."""
 
 
 class Callback(NamedTuple):
-    """One call of an author's method."""
+    """One logged call of a callback of a simulated framework or executor."""
 
     time_us: int
     host: str
@@ -27,7 +27,7 @@ class Callback(NamedTuple):
 
 
 class CallbackLog:
-    """The calls on all hosts of a world."""
+    """A log of the calls to the callbacks of frameworks and executors, on all hosts of a simulation."""
 
     def __init__(self, schedule: Schedule) -> None:
         self.newest: deque[Callback] = deque(maxlen=MAX_CALLBACKS)

@@ -1,4 +1,6 @@
-"""What is in a simulated host's checkpoint folders. Every process is taken to write to its folder until its end."""
+"""A model of the contents of a simulated host's checkpoint folders. Every process is taken to write to its folder until
+its end.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ Contents = dict[tuple[str, str], float]
 
 
 class FakeCheckpoints:
-    """The folders of one machine."""
+    """The checkpoint folders of one simulated machine."""
 
     def __init__(self) -> None:
         self.contents: dict[VolumeDirectory, Contents] = {}

@@ -1,4 +1,4 @@
-"""What a command does in the simulator, where no program really runs."""
+"""A model of how commands behave in the simulator, where no program really runs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _SLEEP_UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """How one command behaves.
+    """The behaviour of one simulated command: its duration, exit status, output and use of resources.
 
     Example:
         sim = cluster(runs=lambda launch: Run(duration_us=5 * SECOND_US, exit_status=1))

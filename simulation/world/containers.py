@@ -64,22 +64,24 @@ from mesos_actor.simulation.world.commands import Run, run_of
 from mesos_actor.simulation.world.pulls import FakePulls, HostImages
 
 SPAWN_US = 1_000
-"""From a launch to ContainerStarted, and from a signal to the end."""
+"""The time from a launch to ContainerStarted, and from a signal to the container's end."""
 WRITEBACK_US = 30_000_000
-"""After this time Linux has written a file by itself (vm.dirty_expire_centisecs)."""
-INPUT_SPACE_BYTES = 64 << 10  # maximum input that a command accepts from one WriteFile
+"""The time after which Linux has written a file to disk by itself (vm.dirty_expire_centisecs)."""
+INPUT_SPACE_BYTES = 64 << 10
+"""The most input that a command accepts from one WriteFile."""
 _FOREVER_US = 1 << 62
 _SIGKILL = 9
 _SIGSEGV = 11
 _SIGTERM = 15
 LONGEST_HALF_LIFE_US = 60_000_000
-"""A container that dies half-way does so within half of this time, whatever its planned duration."""
+"""The cap on the planned duration of a container that dies half-way, which so dies within half of this time."""
 _UNKNOWN = "the launcher that watched it died; exit status cannot be known"
 MAX_READ_BYTES = 256 << 10
+"""The most bytes that one read of a sandbox's file returns."""
 
 
 class Fate(Enum):
-    """What the plan may do to the n-th launch of a host, whatever the command is."""
+    """The faults that a plan can inject into the n-th container launch of a simulated host, whatever the command is."""
 
     FAIL = "fail"
     """It cannot be started."""
@@ -117,7 +119,7 @@ class FakeContainer(msgspec.Struct, kw_only=True):
 
 
 class LostFiles(msgspec.Struct, frozen=True):
-    """A container's files were removed, or else emptied by a power cut, at this true time."""
+    """The record that a simulated container's files were removed, or else emptied by a power cut, at this true time."""
 
     time_us: int
     is_removed: bool = False
@@ -126,7 +128,8 @@ class LostFiles(msgspec.Struct, frozen=True):
 
 
 class Survivors:
-    """The state of a host that survives an agent crash. `launches` counts launches, to look up their fates.
+    """The state of a simulated host that survives an agent crash: its containers and sandboxes. `launches` counts
+    launches, to look up their fates.
 
     `true_us` is the clock for process lifetimes, for use when the agent's clock may be changed. None: use the agent's.
     """
@@ -185,7 +188,9 @@ class Survivors:
 
 
 class Processes(Protocol):
-    """Runs the executor processes that talk to the agent. Calls `process_ended` when one exits."""
+    """The interface through which the simulated containerizer runs the executor processes that talk to the agent. Calls
+    `process_ended` when one exits.
+    """
 
     def begin(self, launch: LaunchContainer) -> None:
         """Start the executor's process."""
@@ -198,7 +203,7 @@ class Processes(Protocol):
 
 
 class FakeContainerizer:
-    """The `containerizer` port under virtual time.
+    """An agent's simulated port `containerizer`, which runs containers on virtual time, without real processes.
 
     `runs` says how a command behaves; `fates` is called once per launch, with its number on this host (the first is
     0). Without `processes` an executor sends nothing. While the launcher is stopped, requests are queued, and a launch
@@ -435,7 +440,7 @@ class FakeContainerizer:
         return self._stopped and self._waits_for_disk
 
     def stop(self, *, waits_for_disk: bool = False) -> None:
-        """SIGSTOP, or a wait for a disk, which no signal of the agent ends."""
+        """Stall the launcher: by SIGSTOP, or by a wait for a disk, which no signal of the agent ends."""
         self._waits_for_disk = waits_for_disk or self.waits_for_disk
         if not self._stopped:
             self._stopped = True
@@ -594,7 +599,7 @@ class FakeContainerizer:
 
 
 class FakeSync(BasePort):
-    """The `sync` port over the files that `Survivors` holds."""
+    """An agent's simulated port `sync`, which writes the tasks' files in `Survivors` to disk."""
 
     def __init__(self, survivors: Survivors) -> None:
         self._survivors = survivors
@@ -616,8 +621,9 @@ class FakeSync(BasePort):
 
 
 class FakeSandbox(BasePort):
-    """The `sandbox` port over the files that `Survivors` holds, on a disk with `space`. A simulated host has no
-    caches."""
+    """An agent's simulated port `sandbox`, which serves the tasks' files in `Survivors`, on a disk with `space`. A
+    simulated host has no caches.
+    """
 
     def __init__(self, survivors: Survivors, space: Callable[[], Space] = lambda: Space(0, 0)) -> None:
         self._space = space

@@ -22,8 +22,11 @@ Key = tuple[str, str, int]
 """Where a counted fault strikes. For a message: the sender's host, the receiver's host, its number on that link."""
 
 DISK = "disk"
+"""The first element of the key of a fault that strikes a sync."""
 ISOLATION = "isolation"
+"""The first element of the key of a fault that strikes a container's launch."""
 SOMETIMES = "sometimes"
+"""The first element of the key of a fault that forces a rare branch."""
 
 OVERTAKEN = "overtaken"
 """Marks a delayed message that later ones may overtake."""
@@ -37,6 +40,7 @@ HOST_FIELDS = ("source", "destination", "host", "one", "other")
 
 LaunchFate = Literal["fail", "oom", "lost_exit", "unknown_exit", "hang", "die"]
 LAUNCH_FATES: tuple[LaunchFate, ...] = ("fail", "oom", "lost_exit", "unknown_exit", "hang", "die")
+"""The names of the faults that can strike a container's launch."""
 SITES = {
     "agent-registers-again": "an agent that is registered asks to be once more",
     "allocation-late": "the master allocates a while after it could",
@@ -59,7 +63,7 @@ _LAUNCHES = {
 
 
 class Fault(msgspec.Struct, frozen=True, tag_field="fault", tag=lambda name: name.lower(), forbid_unknown_fields=True):
-    """Base class of faults."""
+    """The base class of the faults that the simulator injects."""
 
     @property
     def kind(self) -> str:
@@ -89,7 +93,7 @@ class LinkFault(Fault, frozen=True):
 
 
 class Drop(LinkFault, frozen=True):
-    """The message is lost.
+    """A fault that drops one message.
 
     Args:
         source: The host that sends.
@@ -102,7 +106,7 @@ class Drop(LinkFault, frozen=True):
 
 
 class Duplicate(LinkFault, frozen=True):
-    """The message arrives once per entry of `late_us`, delayed by that entry.
+    """A fault that duplicates one message: it arrives once for each entry of `late_us`, delayed by that entry.
 
     Args:
         source: The host that sends.
@@ -118,7 +122,7 @@ class Duplicate(LinkFault, frozen=True):
 
 
 class Delay(LinkFault, frozen=True):
-    """The message is delayed, and holds up later ones.
+    """A fault that delays one message, which holds up later messages.
 
     Args:
         source: The host that sends.
@@ -134,7 +138,7 @@ class Delay(LinkFault, frozen=True):
 
 
 class Reorder(LinkFault, frozen=True):
-    """The message is delayed, and later ones overtake it.
+    """A fault that delays one message, and lets later messages overtake it.
 
     Args:
         source: The host that sends.
@@ -153,7 +157,8 @@ class Reorder(LinkFault, frozen=True):
 
 
 class DieAtSync(Fault, frozen=True):
-    """The host crashes before its `nth` sync completes, loses the unsynced data, and restarts at once.
+    """A fault that crashes a host before its `nth` sync completes. The host loses the unsynced data, and restarts at
+    once.
 
     Args:
         host: The host that it strikes.
@@ -168,7 +173,7 @@ class DieAtSync(Fault, frozen=True):
 
 
 class SlowSync(Fault, frozen=True):
-    """The host's `nth` sync is delayed.
+    """A fault that delays a host's `nth` disk sync.
 
     Args:
         host: The host that it strikes.
@@ -185,7 +190,8 @@ class SlowSync(Fault, frozen=True):
 
 
 class FailSync(Fault, frozen=True):
-    """The sync fails (EIO) and persists nothing. The process exits, as in production, and is restarted.
+    """A fault that makes a disk sync fail (EIO) and persist nothing. The process exits, as in production, and is
+    restarted.
 
     Args:
         host: The host that it strikes.
@@ -200,7 +206,7 @@ class FailSync(Fault, frozen=True):
 
 
 class Launch(Fault, frozen=True):
-    """Sets the fate of the `nth` container on an agent's machine.
+    """A fault that sets the fate of the `nth` container on an agent's machine, such as a failed start or an OOM kill.
 
     Args:
         host: The host that it strikes.
@@ -217,7 +223,7 @@ class Launch(Fault, frozen=True):
 
 
 class Sometimes(Fault, frozen=True):
-    """The rare branch `site` of our own code is taken when it is reached for the `nth` time."""
+    """A fault that forces the rare branch `site` of our own code when it is reached for the `nth` time."""
 
     site: str
     nth: int
@@ -230,7 +236,8 @@ class Sometimes(Fault, frozen=True):
 
 
 class Cut(Fault, frozen=True):
-    """A partition between two hosts. With `one_way`, only messages from `one` to `other` are lost.
+    """A fault that partitions the network between two hosts. With `one_way`, only messages from `one` to `other` are
+    lost.
 
     Args:
         one: The first host.
@@ -252,7 +259,7 @@ class Cut(Fault, frozen=True):
 
 
 class Isolate(Fault, frozen=True):
-    """A host is partitioned from all others. With `one_way`, only its incoming messages are lost.
+    """A fault that partitions one host from all others. With `one_way`, only its incoming messages are lost.
 
     Args:
         host: The host that it strikes.
@@ -272,8 +279,8 @@ class Isolate(Fault, frozen=True):
 
 
 class Stall(Fault, frozen=True):
-    """Messages from one host to another are held, then all delivered in order, as with TCP on a bad connection. A stall
-    longer than `silence_us` closes the link and loses the messages in flight.
+    """A fault that holds the messages from one host to another, and then delivers all in order, as TCP does on a bad
+    connection. A stall longer than `silence_us` closes the link and loses the messages in flight.
 
     Args:
         source: The host that sends.
@@ -293,7 +300,7 @@ class Stall(Fault, frozen=True):
 
 
 class Break(Fault, frozen=True):
-    """The connections between two hosts are reset.
+    """A fault that resets the connections between two hosts.
 
     Args:
         one: The first host.
@@ -310,8 +317,9 @@ class Break(Fault, frozen=True):
 
 
 class Crash(Fault, frozen=True):
-    """SIGKILL or, with `machine`, a power cut that also ends the containers. The first `keep_unsynced` unsynced batches
-    survive. Without `restart_after_us` the host never returns, even after `calm`.
+    """A fault that kills a host's process with SIGKILL or, with `machine`, cuts the power, which also ends the
+    containers. The first `keep_unsynced` unsynced batches survive. Without `restart_after_us` the host never returns,
+    even after `calm`.
 
     Args:
         host: The host that it strikes.
@@ -334,7 +342,7 @@ class Crash(Fault, frozen=True):
 
 
 class Stop(Fault, frozen=True):
-    """SIGTERM, and a new process later.
+    """A fault that stops a host's process with SIGTERM, and starts a new process later.
 
     Args:
         host: The host that it strikes.
@@ -351,8 +359,8 @@ class Stop(Fault, frozen=True):
 
 
 class Pause(Fault, frozen=True):
-    """The process freezes with its connections open: a long garbage collection, a stopped virtual machine, a framework
-    that does not answer any more.
+    """A fault that freezes a process with its connections open, like a long garbage collection, a stopped virtual
+    machine, or a framework that no longer answers.
 
     Args:
         host: The host that it strikes.
@@ -369,7 +377,7 @@ class Pause(Fault, frozen=True):
 
 
 class Slow(Fault, frozen=True):
-    """The host works, but slowly: a worn disk, or a throttled processor.
+    """A fault that slows a host down, like a worn disk or a throttled processor.
 
     Args:
         host: The host that it strikes.
@@ -396,7 +404,8 @@ class Slow(Fault, frozen=True):
 
 
 class FullDisk(Fault, frozen=True):
-    """The disk is full. A reserve covers a few writes; after that, writes and everything that depends on them wait.
+    """A fault that fills a host's disk. A reserve covers a few writes; after that, writes and everything that depends
+    on them wait.
 
     Args:
         host: The host that it strikes.
@@ -413,7 +422,7 @@ class FullDisk(Fault, frozen=True):
 
 
 class BitRot(Fault, frozen=True):
-    """A master is killed, and one bit of its registry, chosen by `place`, is flipped. The next process either runs
+    """A fault that kills a master, and flips one bit of its registry, chosen by `place`. The next process either runs
     normally or refuses to start; then the bit is restored.
 
     Args:
@@ -434,8 +443,8 @@ class BitRot(Fault, frozen=True):
 
 
 class Clock(Fault, frozen=True):
-    """The host's clock is offset by `offset_us` from true time and then gains `drift_ppm` parts per million. A backward
-    step is deferred until the process restarts.
+    """A fault that skews a host's clock: it is offset by `offset_us` from true time, and then gains `drift_ppm` parts
+    per million. A backward step is deferred until the process restarts.
 
     Args:
         host: The host that it strikes.
@@ -455,7 +464,7 @@ class Clock(Fault, frozen=True):
 
 
 class Copy(Fault, frozen=True):
-    """Another machine starts from a copy of an agent's disk, as when a virtual machine is cloned.
+    """A fault that starts another machine from a copy of an agent's disk, as when a virtual machine is cloned.
 
     Args:
         host: The host that it strikes.
@@ -470,7 +479,8 @@ class Copy(Fault, frozen=True):
 
 
 class Stuck(Fault, frozen=True):
-    """An agent's launcher freezes: it launches nothing and reports no exits. The agent wakes it after two minutes.
+    """A fault that freezes an agent's launcher, which then launches nothing and reports no exits. The agent wakes it
+    after two minutes.
 
     Args:
         host: The host that it strikes.
@@ -490,7 +500,7 @@ class Stuck(Fault, frozen=True):
 
 
 class Kill(Fault, frozen=True):
-    """An operator kills one of the tasks that run on an agent's host.
+    """A fault in which an operator kills one of the tasks that run on an agent's host.
 
     Args:
         host: The host that it strikes.
@@ -507,7 +517,7 @@ class Kill(Fault, frozen=True):
 
 
 class Drain(Fault, frozen=True):
-    """An operator drains an agent's host by force and at once, and uncordons it later.
+    """A fault in which an operator drains an agent's host by force and at once, and uncordons the host later.
 
     Args:
         host: The host that it strikes.
@@ -524,8 +534,8 @@ class Drain(Fault, frozen=True):
 
 
 class Maintain(Fault, frozen=True):
-    """An operator announces maintenance of an agent's host, which brings inverse offers. After the notice, the host is
-    drained without force. In the end it is uncordoned, and the announcement is withdrawn.
+    """A fault in which an operator announces maintenance of an agent's host, which brings inverse offers. After the
+    notice, the host is drained without force. In the end it is uncordoned, and the announcement is withdrawn.
 
     Args:
         host: The host that it strikes.
@@ -545,8 +555,8 @@ class Maintain(Fault, frozen=True):
 
 
 class Unreserve(Fault, frozen=True):
-    """An operator drains an agent's host by force for some seconds, and releases what the test's frameworks have
-    reserved there.
+    """A fault in which an operator drains an agent's host by force for some seconds, and releases what the test's
+    frameworks have reserved there.
 
     Args:
         host: The host that it strikes.
@@ -564,8 +574,8 @@ class Unreserve(Fault, frozen=True):
 
 
 class Preempt(Fault, frozen=True):
-    """Another team gets a guarantee, and submits a job that needs all cpus of an agent's host. The leader preempts the
-    tasks there. Later the job is cancelled, and the guarantee ends.
+    """A fault in which another team gets a guarantee, and submits a job that needs all cpus of an agent's host. The
+    leader preempts the tasks there. Later the job is cancelled, and the guarantee ends.
 
     Args:
         host: The host that it strikes.
@@ -589,7 +599,7 @@ BREAKDOWNS = (
 EVICTIONS = ("kill", "drain", "preempt", "maintain", "unreserve")
 """The kinds of fault in which other people take a task away."""
 KINDS = (*BREAKDOWNS, *EVICTIONS)
-"""What `RandomFaults` can draw."""
+"""The kinds of fault that `RandomFaults` can draw."""
 
 
 class RandomFaults(Fault, frozen=True):

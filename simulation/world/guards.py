@@ -47,14 +47,20 @@ FREE = frozenset(
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib") + os.sep
 
 CLOCK = "read the time from `self.now_s` in a framework or executor, from `ctx.now_us` in an actor"
+"""The advice in the error for a read of the real clock."""
 WAIT = "set a timer: `self.set_timer` in a framework or executor, `ctx.set_timer` in an actor"
+"""The advice in the error for a real sleep."""
 CHANCE = "draw from `self.rng` in a framework or executor, from `ctx.rng` in an actor"
+"""The advice in the error for real randomness."""
 THREADS = "everything runs in one thread there; leave what needs others to code that only runs for real"
+"""The advice in the error for starting a thread."""
 NETWORK = (
     "send messages: `self.message` in a framework or executor, `ctx.send` in an actor; leave other connections to code "
     "that only runs for real"
 )
+"""The advice in the error for opening a socket."""
 CHILDREN = "launch a task; how its command behaves is said by `runs`"
+"""The advice in the error for starting a process."""
 
 _CLOCKS = ("time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "process_time")
 _CHANCES = (
@@ -82,13 +88,13 @@ GUARDED: tuple[tuple[Any, str, str, str], ...] = (
     (socket, "socketpair", "socket.socketpair", NETWORK),
     (subprocess, "Popen.__init__", "subprocess.Popen", CHILDREN),
 )
-"""(module, function or method, display name, suggested alternative)."""
+"""The guarded functions, each as (module, function or method, display name, suggested alternative)."""
 _HOMES = ("time", "random", "uuid", "secrets", "posix", "threading", "socket", "subprocess", None)
-"""The `__module__` of those functions. A method that is written in C has None."""
+"""The values of `__module__` of the guarded functions. A method that is written in C has None."""
 
 
 class NondeterminismError(AssertionError):
-    """A nondeterministic function was called inside a simulation."""
+    """The error for a call of a nondeterministic function inside a simulation."""
 
 
 _tripped: list[NondeterminismError] = []
@@ -102,7 +108,7 @@ _depth = 0
 _guards: dict[str, tuple[object, object]] = {}
 """Display name -> the real function and its guard."""
 _packages_under_test = {"mesos_actor", "pysyncobj"}
-"""These are no libraries, wherever they are installed."""
+"""The packages that do not count as libraries, wherever they are installed."""
 
 
 def guard_package_of(author: object) -> None:

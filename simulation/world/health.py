@@ -15,10 +15,11 @@ T = TypeVar("T")
 RUN_US = 1_000_000
 """How long the health check takes, unless it hangs."""
 COUNT_US = 10_000
+"""The time that counting a machine's GPUs takes."""
 
 
 class Spell(NamedTuple):
-    """A time in which the health check fails, or hangs until it is killed."""
+    """A period in which a simulated host's health check fails, or hangs until it is killed."""
 
     start_us: int
     end_us: int
@@ -26,7 +27,9 @@ class Spell(NamedTuple):
 
 
 class MachineHealth:
-    """What outlives the agent's process. A new `has_check`, or a first `gpus`, needs a new process."""
+    """The simulated state of a machine's health check and GPUs, which outlives the agent's process. A new `has_check`,
+    or a first `gpus`, needs a new process.
+    """
 
     def __init__(self, now_us: Callable[[], int]) -> None:
         self.now_us = now_us
@@ -59,7 +62,9 @@ class MachineHealth:
 
 
 class FakeHealth(HealthPort):
-    """The real port, with a program and GPUs that behave as `machine` says."""
+    """The agent's real port `health`, with a simulated check program and simulated GPUs that behave as
+    `machine` says.
+    """
 
     def __init__(self, machine: MachineHealth, settings: AgentSettings) -> None:
         self._machine = machine

@@ -22,8 +22,9 @@ from mesos_actor.simulation.world.plan import FAILED
 from mesos_actor.simulation.world.process import Process, ProcessOver
 
 NEVER_US = 1 << 62
+"""A time that no run reaches, until which a hung process is paused."""
 RESERVE = 30
-"""Syncs that still succeed on a full disk. Small enough that some plans exhaust the reserve."""
+"""The number of syncs that still succeed on a full disk. Small enough that some plans exhaust the reserve."""
 PortFactory = Callable[[], Port]
 
 
@@ -35,7 +36,7 @@ PortFactory = Callable[[], Port]
 
 
 class SimFiles:
-    """The simulated implementation of `Files`."""
+    """The simulated implementation of `Files`, the directory in which a Raft replica stores its log and snapshots."""
 
     def __init__(self, host: Machine, process: Process) -> None:
         self._host = host
@@ -106,16 +107,18 @@ class SimFiles:
 
 
 class OnStuck(Protocol):
-    """Freezes or resumes the launcher of an agent's machine."""
+    """The type of a callback that freezes or resumes the launcher of a simulated agent's machine."""
 
     def __call__(self, *, stuck: bool, waits_for_disk: bool = False) -> None: ...
 
 
 class Host(Machine):
-    """Made by `World.add_host`. Add actors and ports, then `start`."""
+    """A simulated host, whose process can exit, crash and restart. Create one with `World.add_host`, add actors and
+    ports, and then call `start`.
+    """
 
     def __init__(self, kernel: Kernel, name: str, node: str, principal: Principal, number: int) -> None:
-        """`number`: how many hosts the world had before."""
+        """Create a host. `number` is how many hosts the world had before."""
         super().__init__(kernel, name, principal)
         self.process: Process | None = None
         self.told_to_stop = False
@@ -404,7 +407,9 @@ class Host(Machine):
 
 
 class SimOutlet:
-    """The simulated ports.Outlet. Bound to one process, or, for a port that survives, to the host."""
+    """The simulated `ports.Outlet`, through which a port sends messages and sets timers. It is bound to one process, or
+    to the host for a port that survives crashes.
+    """
 
     def __init__(self, host: Host, process: Process | None, name: str) -> None:
         self.name = name
@@ -467,7 +472,7 @@ class SimOutlet:
 
 
 class SimTimer(msgspec.Struct, eq=False):
-    """See ports.TimerHandle."""
+    """The handle of a simulated port's timer, which can cancel the timer. It implements `ports.TimerHandle`."""
 
     fn: Callable[[], None] | None
 

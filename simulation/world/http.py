@@ -32,10 +32,11 @@ from mesos_actor.protocol.ports import BasePort
 from mesos_actor.simulation.world.containers import Survivors
 
 AGENT = local("agent")
+"""The address of the agent in the same process."""
 
 
 class AnsweringPort(BasePort):
-    """A port that answers each local message with the messages that `answers` returns."""
+    """The base class of simulated ports that reply to each local message with the messages that `answers` returns."""
 
     def answers(self, message: Message) -> Iterable[Message]:
         """Handle `message`, and return the answers."""
@@ -47,7 +48,7 @@ class AnsweringPort(BasePort):
 
 
 class Exchange(msgspec.Struct):
-    """One HTTP request, as its client sees it."""
+    """One simulated HTTP request and its response, as the client sees them."""
 
     number: int
     status: int = 0
@@ -77,7 +78,9 @@ class Exchange(msgspec.Struct):
 
 
 class FakeHttp(AnsweringPort):
-    """The HTTP server of one incarnation of an agent. Clients call its methods in place of opening connections."""
+    """The simulated HTTP server of one incarnation of an agent. Clients call its methods in place of opening
+    connections.
+    """
 
     def __init__(self) -> None:
         self._open: dict[int, Exchange] = {}
@@ -124,7 +127,9 @@ class FakeHttp(AnsweringPort):
 
 
 class FakeLibprocess(AnsweringPort):
-    """Queues the messages for native drivers in `to_peers` of the same process's `server`."""
+    """An agent's simulated port `libprocess`, which queues the messages for Mesos' native drivers in `to_peers` of the
+    same process's `server`.
+    """
 
     def __init__(self, server: Callable[[], FakeHttp | None]) -> None:
         self._server = server
@@ -139,7 +144,7 @@ class FakeLibprocess(AnsweringPort):
 
 
 class FakeHostLoad(AnsweringPort):
-    """An idle host."""
+    """An agent's simulated port `host`, which reports the load of an idle host."""
 
     def answers(self, message: Message) -> Iterator[Message]:
         if isinstance(message, MeasureHost):
@@ -147,7 +152,7 @@ class FakeHostLoad(AnsweringPort):
 
 
 class FakeFiles(AnsweringPort):
-    """The sandboxes that `Survivors` holds, which have no subdirectories."""
+    """An agent's simulated port `files`, which serves the sandboxes in `Survivors`. They have no subdirectories."""
 
     def __init__(self, survivors: Survivors) -> None:
         self._survivors = survivors

@@ -15,7 +15,7 @@ from mesos_actor.transport.codec import read_frame
 
 
 class WorldSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings of a world. Times are in virtual microseconds."""
+    """The settings of a simulated world's network, disks and trace. Times are in virtual microseconds."""
 
     network: NetworkSettings = NetworkSettings()
     """The latency and timeouts of the links."""
@@ -28,11 +28,13 @@ class WorldSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ActorFailed(AssertionError):
-    """An actor's handler raised, and the world does not tolerate it."""
+    """The error that ends a simulation when an actor's handler has raised, and the world does not tolerate failures."""
 
 
 class Kernel:
-    """Made by World, which has the same plan, network and schedule. `watchers`: see Trace."""
+    """The state that all simulated hosts share: event queue, network, fault plan and trace. `World` creates the kernel,
+    and `Trace` explains `watchers`.
+    """
 
     def __init__(
         self, plan: Plan, seed: int, settings: WorldSettings, watchers: Sized, *, tolerate_failures: bool

@@ -27,7 +27,9 @@ Batch = dict[tuple[str, str], bytes | None]
 
 
 class Disk:
-    """Batches are numbered from 1 in the order in which they were written."""
+    """A simulated disk that holds actors' records, and loses unsynced writes in a crash. Batches are numbered from 1 in
+    the order in which they were written.
+    """
 
     def __init__(self, rows: Rows | None = None) -> None:
         self.rows: Rows = {} if rows is None else rows
@@ -80,7 +82,7 @@ def _apply(batch: Batch, rows: Rows) -> None:
 
 
 class Machine(ABC):
-    """A process's view of its host."""
+    """The part of a simulated host that its process sees, and that outlives the process: clock, disk and files."""
 
     def __init__(self, kernel: Kernel, name: str, principal: Principal) -> None:
         self.kernel = kernel

@@ -52,7 +52,7 @@ def split_address(where: Address) -> tuple[Node, str]:
 
 
 class NetworkSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Settings of the network. Times are in virtual microseconds."""
+    """The latency, bandwidth and timeouts of the simulated network. Times are in virtual microseconds."""
 
     latency_us: int = 500
     """The time that a message takes from one host to another."""
@@ -65,7 +65,7 @@ class NetworkSettings(msgspec.Struct, frozen=True, kw_only=True):
     ping_us: int = 2_000_000
     """Silence after which a client pings a process that listens (as TransportSettings.heartbeat_interval_ms)."""
     connect_timeout_us: int = 5_000_000
-    """(As TransportSettings.connect_timeout_ms.)"""
+    """How long messages wait for a link to open (as TransportSettings.connect_timeout_ms)."""
     max_queued_messages: int = 100_000
     """Messages that wait for one link to open; past it the newest is dropped and counted."""
     fifo: bool = True
@@ -73,7 +73,7 @@ class NetworkSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Half(msgspec.Struct, eq=False):
-    """One direction of a link."""
+    """One direction of a simulated network link."""
 
     outgoing: Outgoing
     incoming: Incoming = msgspec.field(default_factory=Incoming)
@@ -81,7 +81,7 @@ class Half(msgspec.Struct, eq=False):
 
 
 class Stalled(msgspec.Struct, eq=False):
-    """A stalled direction between two hosts. `held` is sent when the stall ends."""
+    """A stalled direction of the simulated network between two hosts. `held` is sent when the stall ends."""
 
     begin_us: int
     until_us: int
@@ -89,7 +89,7 @@ class Stalled(msgspec.Struct, eq=False):
 
 
 class SimulatedLink:
-    """One epoch between two nodes, from its first use to its end."""
+    """A simulated connection between two nodes for one epoch, from its first use to its end."""
 
     __slots__ = ("alive", "ending", "halves", "hosts", "knowing", "open", "waiting")
 
@@ -109,7 +109,7 @@ class SimulatedLink:
 
 
 class SimTransport:
-    """The simulated Transport of one process."""
+    """The simulated `Transport`, through which one process sends and receives messages."""
 
     def __init__(
         self, network: Network, host: str, node: Node, principal: Principal, deliver: Deliver, link_lost: LinkLost
@@ -158,7 +158,9 @@ class SimTransport:
 
 
 class Network:
-    """All nodes and links. `world` calls are made through `schedule`; nothing here has a clock of its own."""
+    """The simulated network, with all nodes and links. It has no clock of its own, and delivers everything through
+    `schedule`.
+    """
 
     def __init__(self, schedule: Schedule, plan: Plan, seed: int, settings: NetworkSettings) -> None:
         self.settings = settings
@@ -451,7 +453,8 @@ class Network:
             self.break_links(first, other)
 
     def stands_still(self, node: Node, is_paused_after: Callable[[int], bool]) -> None:
-        """The process `node` has stopped answering pings. `is_paused_after(us)`: whether it is, that long from now.
+        """Note that the process `node` has stopped answering pings. `is_paused_after(us)` says whether the process is
+        still paused that long from now.
 
         Peers count from the pause, which is the latest that real ones notice: those count from the last frame.
         """

@@ -67,7 +67,8 @@ _FAULTS = msgspec.json.Decoder(list[AnyFault])
 
 
 class Plan:
-    """An explicit set of faults; everything else behaves normally. It counts lookups, so each plan serves only one run.
+    """The fault plan of a simulation: an explicit set of faults, beside which everything behaves normally. It counts
+    lookups, so each plan serves only one run.
 
     Raises ConfigError for an invalid fault.
 
@@ -327,8 +328,8 @@ class Chances(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SeededPlan(Plan):
-    """Draws fates from a seed and writes the unusual ones into `fates` and `words`: `Plan.of(plan.faults())` then
-    repeats the run without the seed.
+    """A fault plan that draws its faults from a seed during the run. It records them in `fates` and `words`, so that
+    `Plan.of(plan.faults())` repeats the run without the seed.
 
     Args:
         seed: Determines every random choice.

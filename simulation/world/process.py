@@ -31,7 +31,7 @@ LAST_WORDS_US = 10_000
 
 
 class ProcessOver(Exception):
-    """The process died during a call. Raised to abort that call."""
+    """The exception that aborts a call during which the simulated process has died."""
 
 
 def is_dead_timer(arguments: tuple[Any, ...]) -> bool:
@@ -43,7 +43,9 @@ def is_dead_timer(arguments: tuple[Any, ...]) -> bool:
 
 
 class Process(ActorSystem):
-    """Ends by a crash, by `stop`, when its last actor has ended, or when its supervisor gave up."""
+    """One simulated process with its actors. It ends by a crash, by `stop`, when its last actor has ended, or when its
+    supervisor gives up.
+    """
 
     def __init__(self, host: Machine, supervisor: Supervisor, node: Node) -> None:
         super().__init__(supervisor)

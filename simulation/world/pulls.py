@@ -1,4 +1,4 @@
-"""Simulated pulls, which follow the real rule for a source that is away (protocol/fetching.py).
+"""Simulated pulls of container images, which follow the real rule for an unavailable source (protocol/fetching.py).
 
 An image's name says how its pull goes, as `sim-task` says it for a command. Any other image is on every host.
 
@@ -21,12 +21,14 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer, ReportSlowStarts, SlowContainer
 
 STEP_S = 3
+"""The interval at which a simulated pull advances."""
 BYTES_PER_S = 1 << 20
+"""The download rate of a simulated pull."""
 _SCRIPT = re.compile(r"sim-pull:(?P<seconds>\d+)(?:-away-(?P<away>\d+))?(?P<damaged>-damaged)?")
 
 
 class FakeWait(msgspec.Struct):
-    """One launch's wait for its image, for the ledger. Its times are true ones."""
+    """The record of one simulated launch's wait for its container image, for the ledger. Its times are true ones."""
 
     launch: LaunchContainer
     start_us: int
@@ -39,7 +41,7 @@ class FakeWait(msgspec.Struct):
 
 
 class HostImages(msgspec.Struct):
-    """What a host keeps of its pulls while its agent is down."""
+    """The state of a simulated host's image pulls that survives while its agent is down."""
 
     stored: set[str] = set()
     waits: list[FakeWait] = []
@@ -84,7 +86,7 @@ class _Pull:
 
 
 class FakePulls:
-    """The pulls of one run of an agent. `later` sets a timer, and `send` sends to the agent."""
+    """The simulated image pulls of one agent process. `later` sets a timer, and `send` sends to the agent."""
 
     def __init__(
         self,

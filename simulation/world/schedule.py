@@ -1,4 +1,4 @@
-"""Virtual time: a heap of scheduled calls."""
+"""The simulator's event queue and virtual clock: a heap of scheduled calls."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ messages."""
 
 
 class Schedule:
-    """The event queue, in whole microseconds. Calls due at the same time run in the order they were scheduled."""
+    """The event queue of a discrete-event simulation, in whole microseconds. Calls due at the same time run in the
+    order they were scheduled.
+    """
 
     __slots__ = ("_sequence", "heap", "now_us")
 

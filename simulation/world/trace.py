@@ -17,9 +17,9 @@ from mesos_actor.protocol.validation.task_queue import indexes_error
 from mesos_actor.simulation.world.schedule import START_US, Schedule
 
 TRACE_EVENTS = 100_000
-"""The newest events that are kept; the digest covers all."""
+"""The most events that the trace keeps; the oldest are dropped, but the digest covers all."""
 MAX_LOGS = 100_000
-"""The newest log lines kept."""
+"""The most log lines that the trace keeps; the oldest are dropped."""
 HUMBLE = (
     *("Ping", "Pong", "Heartbeat", "AppendEntries", "Appended", "Hello", "GarbageCollected", "CollectGarbage"),
     *("WhoLeads", "Leader", "Following", "WriteTimed"),
@@ -33,10 +33,11 @@ _CLOCKWORK = ("timer", "port_timer", "synced")
 
 
 class Event(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """One event of the trace. Kinds: `start` (with the process's incarnation and node), `exit` (ended by itself or by
-    `stop`), `failed` (its records cannot be read or persisted), `crash`, `pause`, `cut`, `heal`, `stall`, `break`,
-    `fault` (a description of a planned fault); and in a process `message`, `timer`, `link_lost`, `synced`, `stop` (of
-    one actor), `port_timer`."""
+    """One event in the trace of a simulation. Kinds: `start` (with the process's incarnation and node), `exit` (ended
+    by itself or by `stop`), `failed` (its records cannot be read or persisted), `crash`, `pause`, `cut`, `heal`,
+    `stall`, `break`, `fault` (a description of a planned fault); and in a process `message`, `timer`, `link_lost`,
+    `synced`, `stop` (of one actor), `port_timer`.
+    """
 
     number: int
     """Its position in the trace, counted from 1."""
@@ -82,7 +83,9 @@ def abbreviated(message: Message | None) -> Sequence[Message]:
 
 
 class Trace:
-    """The events of a world so far. While there are `watchers`, events are also kept in `fresh` for them."""
+    """The log of all events of a simulation so far, with their digest. While there are `watchers`, events are also kept
+    in `fresh` for them.
+    """
 
     def __init__(self, schedule: Schedule, watchers: Sized, *, is_kept: bool) -> None:
         self.events = 0

@@ -29,23 +29,30 @@ from mesos_actor.simulation.world.schedule import START_US
 from mesos_actor.simulation.world.trace import OFTEN, Event
 
 SNAPSHOT = "snapshot-"
+"""The prefix of the names of the registry's snapshot files."""
 MAX_STEPS_AT_ONCE = 1_000_000
 """Maximum steps without virtual time advancing. More indicates a bug in the simulated code; raise instead of
 hanging."""
 NEEDS_TRACE = "keeps_trace: invariants would see no event without the trace; keep it, or switch them off"
+"""The error text for invariants in a world that keeps no trace."""
 TAIL = 3
+"""The number of recent informative events in the text of NotReached."""
 TAIL_COLUMNS = 110
-"""Number of recent informative events in the text of NotReached."""
+"""The width to which each event in the text of NotReached is cut."""
 Invariant = Callable[["World", Event], None]
-"""Raises InvariantViolation. Checks only what the event affected: a full check each time costs 7 times as much."""
+"""A function that checks a property after each event. Raises InvariantViolation. Checks only what the event affected: a
+full check each time costs 7 times as much.
+"""
 
 
 class InvariantViolation(AssertionError):
-    """A property that must hold after every event did not."""
+    """The error for a violated invariant: a property that must hold after every event of a simulation."""
 
 
 class NotReached(AssertionError):
-    """`until` timed out. The text ends with the last lines of the trace, without periodic events."""
+    """The error for a condition that `until` has not reached in time. The text ends with the last lines of the trace,
+    without periodic events.
+    """
 
 
 def _refuse_random(fault: faults.RandomFaults) -> None:
@@ -53,8 +60,9 @@ def _refuse_random(fault: faults.RandomFaults) -> None:
 
 
 class World:
-    """A set of simulated hosts. With `tolerate_failures`, an actor that raises is restarted by its supervisor, as in
-    production, and recorded in `failures`; without, the run stops with ActorFailed.
+    """A deterministic simulation of a set of hosts, with their network, virtual time and faults. With
+    `tolerate_failures`, an actor that raises is restarted by its supervisor, as in production, and recorded in
+    `failures`; without, the run stops with ActorFailed.
 
     Args:
         plan: The faults. None: there are none.

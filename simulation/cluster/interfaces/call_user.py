@@ -1,4 +1,6 @@
-"""A program that sends bursts of calls through `ClusterExecutor`'s scheduler, takes some back, and shuts down."""
+"""A simulated program that sends bursts of calls through `ClusterExecutor`'s scheduler, cancels some calls, and shuts
+down.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +14,19 @@ from mesos_actor.simulation.cluster.stage import Stage
 from mesos_actor.simulation.cluster.workload import MakeCalls
 
 GAPS_US = (20_000, 300_000, 300_000, SECOND_US, 3 * SECOND_US, 8 * SECOND_US)
+"""The choices for the pause between two bursts of calls."""
 CRASH_DELAYS_US = (500, 5_000, 100_000)
+"""The choices for the delay before a worker is crashed."""
 LEAST_MEM_MIB = 32
+"""The `least_mem_mib` of the program's submitter, with which calls get the default memory."""
 SHUTDOWNS = (Closing(drop=False), Closing(drop=False), Closing(drop=True), Closing(drop=True, grace_s=1))
+"""The choices for how the program shuts its executor down."""
 
 
 class CallUser:
-    """Carries out the step `MakeCalls`. Its `submitter` checks each start and each result."""
+    """A simulated user of `ClusterExecutor`, which carries out the workload step `MakeCalls`. Its `submitter` checks
+    each start and each result.
+    """
 
     def __init__(self, sim: Stage, step: MakeCalls) -> None:
         self._world = sim.world

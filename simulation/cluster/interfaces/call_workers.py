@@ -1,4 +1,4 @@
-"""`ClusterExecutor`'s scheduler and the lane in a simulated cluster, with the invariants of calls.
+"""A simulation of `ClusterExecutor`'s scheduler and workers, with the invariants of Python function calls.
 
 Real: masters, agents, drivers, the scheduler, and both sides of the lane's protocol. Models: the worker's process, the
 local channel, and the direct links, which lose, repeat and reorder frames.
@@ -47,16 +47,17 @@ from mesos_actor.simulation.cluster.interfaces.user import fail_later
 from mesos_actor.simulation.cluster.stage import Stage
 
 CANCELLED = "cancelled"
+"""The error that is recorded for a cancelled call."""
 LARGE_RESULT_BYTES = 600_000
-"""A result of this size is written to a file of its own."""
+"""The size of a large result, which is written to a file of its own."""
 RANDOM = b"random"
 """The function that returns another value each time."""
 VALUE_BYTES = 96 << 10
-"""More than one piece."""
+"""The size of a kept value, which is more than one piece of a transfer."""
 
 
 class SimSubmitter:
-    """A program with an executor: the scheduler's `Submitter` and `Dialer`.
+    """A simulated program with a `ClusterExecutor`. It implements the scheduler's `Submitter` and `Dialer`.
 
     If it `is_near`, the program reaches all workers by the local channel. With `least_mem_mib`, calls get the default
     memory, and otherwise none.
@@ -70,7 +71,7 @@ class SimSubmitter:
         self.loss = 0.0
         """Probability that a frame is lost; likewise that it is repeated, and that it is overtaken."""
         self.announces = True
-        """Whether workers tell their addresses without being asked."""
+        """Whether workers announce their addresses without being asked."""
         self.submitted = 0
         self.starts: Counter[int] = Counter()
         self.task_ids: dict[int, str] = {}
@@ -223,7 +224,9 @@ class SimSubmitter:
 
 
 class SimChannel:
-    """The `Borrower`. Like the kernel, it tells whether a process that has ended had read its call."""
+    """The simulated local channel from a program to a worker, which implements `Borrower`. Like the kernel, it reports
+    whether a process that has ended had read its call.
+    """
 
     def __init__(self, submitter: SimSubmitter, near: bool) -> None:
         self.calls = 0
@@ -291,7 +294,7 @@ class SimChannel:
 
 
 class SimWorker(Executor):
-    """A worker with one slot."""
+    """A simulated worker process, which runs one function call at a time."""
 
     def __init__(self, submitter: SimSubmitter) -> None:
         self.submitter = submitter
@@ -400,7 +403,7 @@ class SimWorker(Executor):
 
 
 class SimRunner:
-    """The process of a lane task."""
+    """The simulated process of a lane task, which is a task that runs many function calls."""
 
     def __init__(self, worker: SimWorker, task_id: str) -> None:
         self.receiver = Receiver(task_id, self)
@@ -466,7 +469,9 @@ class SimRunner:
 
 
 class SimValues:
-    """The kept values of one worker, and its `PeerDialer`. The inbox and the reading from other workers are real."""
+    """The store of the results that one simulated worker keeps for later calls, and that worker's `PeerDialer`. The
+    inbox and the reading from other workers are real.
+    """
 
     def __init__(self, worker: SimWorker) -> None:
         self.store = MemoryStore()

@@ -1,4 +1,6 @@
-"""The owner of a cron job, who checks when its runs were submitted. The judge reads each run as a batch."""
+"""The simulated owner of a cron job, who checks when the job's runs were submitted. The judge reads each run as a
+batch.
+"""
 
 from __future__ import annotations
 
@@ -23,17 +25,21 @@ from mesos_actor.simulation.judge.record import NEVER, JobTrace, Record
 from mesos_actor.simulation.world.world import InvariantViolation
 
 USER = "cora"
+"""The name of the cron job's owner."""
 PROMPT_S = 10
-"""A run is submitted within this time, unless the masters are in trouble."""
+"""The most time from when a run is due until it is submitted, unless the masters are in trouble."""
 RECOVERY_S = 40
+"""The time after a trouble in which a run may still be late."""
 RERUN_S = 70
-"""A rerun takes so long that the next run may fall due meanwhile."""
+"""The duration of a rerun, which is so long that the next run may fall due meanwhile."""
 NOTICE_S = 3
-"""The record has the end of a job, and this user the answer to a request, at most this late."""
+"""The longest delay until the record has a job's end, or this user has the answer to a request."""
 
 
 class CronUser:
-    """Applies the cron job of `step`, suspends it for a while, reruns a run, and removes it when the faults end."""
+    """A simulated user who applies the cron job of `step`, suspends the job for a while, reruns a run, and removes the
+    job when the faults end.
+    """
 
     def __init__(self, sim: Stage, step: KeepSchedule) -> None:
         self._sim = sim

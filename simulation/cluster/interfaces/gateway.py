@@ -1,4 +1,4 @@
-"""A simulated gateway: the real actors behind an HTTP server without sockets."""
+"""A simulated HTTP gateway: the real actors behind an HTTP server without sockets."""
 
 from __future__ import annotations
 
@@ -17,13 +17,17 @@ from mesos_actor.simulation.world.http import Exchange
 from mesos_actor.simulation.world.world import World
 
 HERE = "10.0.0.1:5050"
+"""The gateway's own address."""
 CLIENT_IP = "10.0.3.1"
+"""The IP address from which HTTP requests seem to come."""
 JSON = {"content-type": "application/json"}
+"""The headers of an HTTP request with a JSON body."""
 
 
 class SimGateway(BasePort):
-    """A gateway's process, on a host called `name`. This object also stands in for the process's ports.
-    `make` creates another actor than the default gateway, and `key` is the principal of the process."""
+    """The simulated process of an HTTP gateway, on a host called `name`. This object also stands in for the process's
+    ports. `make` creates another actor than the default gateway, and `key` is the principal of the process.
+    """
 
     def __init__(
         self,

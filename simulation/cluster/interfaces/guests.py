@@ -1,4 +1,4 @@
-"""Other people's frameworks: they declare no demand, and only accept and decline offers."""
+"""Simulated third-party frameworks (guests), which declare no demand, and only accept and decline offers."""
 
 from __future__ import annotations
 
@@ -19,12 +19,17 @@ from mesos_actor.simulation.cluster.workload import RunGuest
 from mesos_actor.simulation.judge.record import Guest, Process
 
 EXECUTOR_RESOURCES = Resources.of(cpus=0.1, mem=32)
+"""The resources of a guest's executor."""
 TICK_S = 5
+"""The interval of a guest's periodic timer."""
 TICK = "tick"
+"""The name of a guest's periodic timer."""
 
 
 class GuestUser:
-    """Carries out the step `RunGuest`: starts a scheduler, decides for that scheduler, and keeps the judge's record."""
+    """The simulated owner of a framework that declares no demand (workload step `RunGuest`). It starts a scheduler,
+    decides for that scheduler, and keeps the judge's record.
+    """
 
     def __init__(self, sim: Stage, step: RunGuest) -> None:
         self.sim = sim
@@ -115,7 +120,9 @@ class _NativeGuest(Framework):
 
 
 class _Sleeper(Executor):
-    """An executor's tasks are no processes of the host, so the executor writes them into the ledger itself."""
+    """An executor whose tasks only wait. An executor's tasks are no processes of the host, so the executor writes them
+    into the ledger itself.
+    """
 
     def __init__(self, guest: GuestUser) -> None:
         self._guest = guest

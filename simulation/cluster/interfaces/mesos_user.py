@@ -19,13 +19,21 @@ from mesos_actor.simulation.world.http import Exchange
 from mesos_actor.simulation.world.world import InvariantViolation, World
 
 POLL_US = 250_000
+"""The interval at which a client polls its event stream."""
 RETRY_US = 5_000_000
+"""The pause before a client repeats its reconciliation."""
 FAILOVER_TIMEOUT_S = 300
+"""The failover timeout with which a client subscribes."""
 ACTIVE = ("TASK_STAGING", "TASK_STARTING", "TASK_RUNNING", "TASK_UNREACHABLE")
+"""The states of a task that has not ended."""
 ROLE = "api"
+"""The role in which the framework of `MesosUser` subscribes."""
 MAX_ACTIVE = 3
+"""The number of active tasks at which `MesosUser` stops launching."""
 ENDLESS = "sleep 100000"
+"""A command that runs until it is killed."""
 COMMANDS = ("true", "exit 3", "sleep 2", "sleep 8", "sleep 20", ENDLESS)
+"""The choices for a task's command."""
 
 
 def task_info(task_id: str, offer: Json, command: str) -> Json:
@@ -40,7 +48,8 @@ def task_info(task_id: str, offer: Json, command: str) -> Json:
 
 
 class HttpScheduler:
-    """Launches `tasks` tasks, two at a time, and sends TEARDOWN when all have ended.
+    """A simulated scheduler on Mesos' HTTP API, which launches `tasks` tasks, two at a time, and sends TEARDOWN when
+    all have ended.
 
     Until the world is calm, each call is dropped with probability `loss`, and sent twice with the same probability.
     """
@@ -129,8 +138,10 @@ class HttpScheduler:
 
 
 class MesosUser(HttpScheduler):
-    """Carries out the step `UseMesosApi`, through two gateways of its own. It also launches groups and invalid tasks,
-    kills, reserves, suppresses and updates its subscription, and it checks what it is told."""
+    """A simulated user of Mesos' HTTP API, which carries out the workload step `UseMesosApi` through two gateways of
+    its own. It also launches groups and invalid tasks, kills, reserves, suppresses and updates its subscription, and it
+    checks the events that it receives.
+    """
 
     def __init__(self, sim: Stage, step: UseMesosApi) -> None:
         self._sim = sim

@@ -1,4 +1,5 @@
-"""Judges Slurm jobs: compares what their user has asked for, and what `squeue` has shown, with the ledger.
+"""Checks simulated Slurm jobs: compares what their user has requested, and what `squeue` has shown, with the ledger of
+the processes that really ran.
 
 The rules are written from Slurm's manual, and share no code with features/slurm. A **task** is a job, or one task of an
 array. Times are true seconds since the start of the run.
@@ -18,14 +19,14 @@ from mesos_actor.simulation.judge.record import NEVER, EndedBy, Process, Record
 FAILURE_STATUS = 3
 """The exit status of a script that fails."""
 TOLERANCE_S = 1.5
-"""Slurm's times are whole seconds."""
+"""The tolerance when times are compared, since Slurm's times are whole seconds."""
 HOSTS_TO_GIVE_UP = 3
-"""A task is not requeued when it has lost this many different hosts."""
+"""The number of different hosts after whose loss a task is no longer requeued."""
 _EVICTORS = (EndedBy.DRAIN, EndedBy.PREEMPTION, EndedBy.SHUTDOWN)
 
 
 class Attempt(NamedTuple):
-    """One run of a task's script, with the processes that hold its other nodes for its steps."""
+    """One run of a Slurm task's script, with the processes that hold its other nodes for its steps."""
 
     script: Process
     holders: list[Process]
@@ -39,12 +40,12 @@ class Attempt(NamedTuple):
 
 
 class SlurmTask(msgspec.Struct, eq=False):
-    """What is known of one task."""
+    """The observed history of one Slurm job, or of one task of a job array."""
 
     name: str
     attempts: list[Attempt] = []
     processes: list[Process] = []
-    """On all nodes, also of attempts whose script has not started."""
+    """The task's processes on all nodes, also those of attempts whose script has not started."""
     ending: str = ""
     """The first state and exit code that `squeue` has shown for its end, such as `FAILED 3:0`."""
     cancelled_s: float = NEVER
@@ -57,7 +58,7 @@ class SlurmTask(msgspec.Struct, eq=False):
 
 
 class Dependency(NamedTuple):
-    """One item of `--dependency`."""
+    """One item of `sbatch --dependency`."""
 
     kind: str
     job: SubmittedJob
@@ -73,7 +74,7 @@ class Dependency(NamedTuple):
 
 
 class SubmittedJob(msgspec.Struct, eq=False):
-    """What is known of one `sbatch`."""
+    """The record of one job that a simulated user has submitted with `sbatch`."""
 
     step: Sbatch
     tasks: dict[int, SlurmTask]

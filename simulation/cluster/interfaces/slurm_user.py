@@ -1,4 +1,4 @@
-"""A person who submits Slurm jobs, sends them requests, and looks at `squeue` until all have ended.
+"""A simulated person who submits Slurm jobs, sends them requests, and polls `squeue` until all have ended.
 
 The options, the plan, the scheduler and the listing are the real ones. A script is a process that takes some time. On
 several nodes, the script is taken to run a step on each node from its start to its end.
@@ -47,12 +47,13 @@ from mesos_actor.simulation.world.commands import Run
 from mesos_actor.simulation.world.world import InvariantViolation
 
 USER = "sam"
+"""The name of the user who submits the Slurm jobs."""
 LOOK_US = 4 * SECOND_US
-"""The interval of `squeue`."""
+"""The interval at which the user runs `squeue`."""
 
 
 class SlurmUser:
-    """Carries out the steps `Sbatch` and `OrderSlurmJob` of one workload."""
+    """A simulated user of Slurm's commands, who carries out the steps `Sbatch` and `OrderSlurmJob` of one workload."""
 
     def __init__(self, sim: Stage) -> None:
         self._sim = sim

@@ -1,4 +1,4 @@
-"""What a workload needs of the user of an interface."""
+"""The protocol of the simulated users that a workload starts for Slurm's commands, cron jobs, calls and Mesos' API."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from mesos_actor.simulation.world.world import InvariantViolation, World
 
 
 class InterfaceUser(Protocol):
-    """Acts by itself once it is made. When the faults have ended, the user brings its work to an end."""
+    """A simulated user of one of the cluster's interfaces, who acts autonomously once created. When the faults have
+    ended, the user brings its work to an end.
+    """
 
     def unfinished(self) -> Iterator[str]:
         """Yield the names of what the user still waits for. This is called after every event, so it must be cheap."""

@@ -1,4 +1,5 @@
-"""People at their terminals. A **visit** is a few commands that change no work, and whose answers are checked.
+"""Simulated users of the command line. A **visit** is a few commands that change no work, and whose answers are
+checked.
 
 terminal.py     sends a visit's requests, and resumes the visit with each answer
 listings.py     `status`, `queue`, `hosts` and the other lists

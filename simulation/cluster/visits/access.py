@@ -1,4 +1,6 @@
-"""Visits that need a right: sessions in a task, and the lives of a guest's key and of a secret."""
+"""Simulated command-line sessions (visits) that need an access right: `exec` in a task, and the life cycles of a
+guest's key and of a secret.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,9 @@ from mesos_actor.simulation.cluster.visits.terminal import GaveUp, Terminal, exp
 OTHER_USER = "stranger"
 """A user with a valid key, who owns no job and is in no team."""
 INVITATION_MS = 600_000
+"""The time for which a guest's invitation is valid."""
 KEY_CHARS = 40
+"""The length of a simulated key or token."""
 
 
 async def enter_task(owner: Terminal, job_id: FrameworkId, step: workload.EnterTask) -> None:

@@ -1,4 +1,6 @@
-"""An owner's look at one job, and the dry run of a file. Both use the pure code of the real commands."""
+"""Simulated command-line sessions (visits) in which an owner inspects one job, or makes a dry run of a job file. Both
+use the pure code of the real commands.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +38,9 @@ from mesos_actor.simulation.cluster.visits.listings import succeeded_tasks
 from mesos_actor.simulation.cluster.visits.terminal import GaveUp, Terminal, expect
 
 MAX_EXPLAINED_TASKS = 3
+"""The most tasks of one job that a visit inspects in detail."""
 HOLD_MS = 2_000
+"""The time for which a visit waits for a job's end."""
 
 
 async def show_job(terminal: Terminal, job_id: FrameworkId) -> None:

@@ -1,4 +1,6 @@
-"""A look at all of the cluster's lists. The invariants of access check who is shown what."""
+"""A simulated command-line session (visit) that reads all of the cluster's lists. The invariants of access check who is
+shown what.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,9 @@ OF_THE_LEADER = (
     *("status", "problems", "queue", "timeline", "shares", "demand", "offers", "roles", "quotas", "time-limits"),
     *("resources", "volumes", "maintenance", "agents/kinds", "access", "secrets", "keys", "audit", "events"),
 )
+"""The queries that a visit sends to the leader."""
 OF_A_HOST = ("usage", "load", "completed")
+"""The queries that a visit sends to an agent."""
 
 
 def succeeded_tasks(sim: Stage, job_id: str) -> set[str]:

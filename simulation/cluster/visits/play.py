@@ -1,4 +1,4 @@
-"""Plays the steps of a workload that are visits."""
+"""Plays the steps of a workload that are visits: simulated command-line sessions whose answers are checked."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a visit, which is a coroutine, on virtual time."""
+"""Runs a simulated command-line session (a visit), which is a coroutine, on virtual time."""
 
 from __future__ import annotations
 
@@ -22,16 +22,19 @@ M = TypeVar("M", bound=Message)
 Visit = Coroutine[Any, Any, None]
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((OperationResult, QueryResult, Refused), Sender.ANYBODY)
+"""The messages that a terminal accepts, and from whom."""
 OPERATOR = "cluster"
 """The principal of the cluster's own key."""
 PATIENCE_US = 5_000_000
+"""The timeout of a terminal's request."""
 PAGE_ROWS = 7
-"""So few that a small cluster's lists have several pages."""
+"""The rows in one page of a query. They are so few that a small cluster's lists have several pages."""
 MAX_PAGES = 10
+"""The most pages of one query that a terminal reads."""
 
 
 class GaveUp(Exception):
-    """The cluster cannot answer now, which ends the visit."""
+    """The exception that ends a simulated command-line session when the cluster cannot answer at present."""
 
 
 def expect(is_true: object, text: str) -> None:
@@ -46,7 +49,7 @@ def is_done(answer: Message) -> bool:
 
 
 class _Answer:
-    """What a visit waits for."""
+    """The awaitable answer to a visit's request."""
 
     def __init__(self) -> None:
         self.visit: Visit
@@ -68,7 +71,9 @@ def resume(visit: Visit, answer: Message | None = None) -> None:
 
 
 class Terminal(BasePort):
-    """The port of a host that has one user's key. No fault strikes that host."""
+    """A simulated user's terminal: a port that sends requests with that user's key, on a host of its own. No fault
+    strikes that host.
+    """
 
     def __init__(self, sim: Stage, user: str) -> None:
         self.sim = sim

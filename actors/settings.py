@@ -103,7 +103,7 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     less free space, a master admits no new agents or frameworks and transfers leadership. The condition clears at twice
     this value."""
     registry_max_age_ms: int = 14 * 24 * 3600 * 1000
-    """Removed frameworks are forgotten after this (Mesos: 2 weeks). A lasting host stays until it is marked gone."""
+    """Removed frameworks are forgotten after this (Mesos: 2 weeks). A permanent host stays until it is marked gone."""
     quarantine_failures: int = 5
     """The fewest quick failures in a row after which a host may be quarantined, if the same work succeeds elsewhere. 0:
     hosts are never quarantined."""

@@ -163,7 +163,7 @@ class CapacityPlan:
         self._unplaced: dict[object, PlannedPlacement] = {}
 
     def place(self, work: Unmet, sources: Sequence[PoolSupply]) -> PlannedPlacement:
-        """Place as many tasks as possible, or the whole of a gang, on lasting hosts and those of `sources`."""
+        """Place as many tasks as possible, or the whole of a gang, on permanent hosts and those of `sources`."""
         has_peers = any(demand.group for demand in work.demands)
         key = (work.demands, work.owner, has_peers and work.framework_id, *sources)
         if key in self._unplaced or self._work > MAX_WORK:

@@ -349,7 +349,7 @@ class DrainAgent(Step, frozen=True):
 
 
 class RebootHost(Step, frozen=True):
-    """A workload step in which an operator reboots a lasting host in order: its agent stops the tasks, and then the
+    """A workload step in which an operator reboots a permanent host in order: its agent stops the tasks, and then the
     power goes.
 
     Args:

@@ -37,7 +37,7 @@ STATUS_S = (180, 260, 350)
 FAILOVER_SHARE = 0.25
 """The probability that the masters are restarted twice in a shift."""
 REBOOT_SHARE = 0.12
-"""The probability of an orderly reboot of the lasting hosts."""
+"""The probability of an orderly reboot of the permanent hosts."""
 CLIENT_SHARE = 0.15
 """The probability that a service with a port gets a client service."""
 SICKNESS_SHARE = 0.15
@@ -108,7 +108,7 @@ def draw_clients(rng: random.Random, jobs: list[RunJob]) -> Iterator[RunJob]:
 
 
 def draw_sickness(rng: random.Random, shape: ClusterShape) -> tuple[ClusterShape, list[workload.FallSick]]:
-    """On some days all lasting hosts have a health check, and in each shift one host fails it: for a short time, or
+    """On some days all permanent hosts have a health check, and in each shift one host fails it: for a short time, or
     until the operator has looked at `status`."""
     if not shape.machines or rng.random() >= SICKNESS_SHARE:
         return shape, []
@@ -154,7 +154,7 @@ def draw_retention(rng: random.Random, shape: ClusterShape) -> ClusterShape:
 
 
 def draw_reboots(dice: Dice, shape: ClusterShape) -> tuple[list[AnyStep], list[Timed]]:
-    """Draw an orderly reboot of the lasting hosts: one after another, or all at once and perhaps with the masters."""
+    """Draw an orderly reboot of the permanent hosts: one after another, or all at once and perhaps with the masters."""
     if dice.rng.random() >= REBOOT_SHARE:
         return [], []
 
@@ -177,7 +177,7 @@ def draw_time_us(dice: Dice, from_s: float, to_s: float) -> int:
 
 
 def draw_shape(dice: Dice) -> ClusterShape:
-    """Draw the masters and the lasting hosts."""
+    """Draw the masters and the permanent hosts."""
     machines = tuple(
         Machine(
             resources=job_files.resources(
@@ -379,12 +379,12 @@ def _draw_rented_hosts(dice: Dice) -> Iterator[AnyStep]:
 
 
 def _agents(shape: ClusterShape) -> list[str]:
-    """The lasting hosts, or else the first host that will be rented."""
+    """The permanent hosts, or else the first host that will be rented."""
     return shape.hosts()[shape.masters :] or ["agent0"]
 
 
 def switch_restarts(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
-    """Draw a partition between all lasting hosts and the masters, for a time just below or well above the 25 s after
+    """Draw a partition between all permanent hosts and the masters, for a time just below or well above the 25 s after
     which a host is given up.
     """
     lasts_us = dice.one_of(10, 35, 60, 180) * SECOND_US
@@ -427,7 +427,7 @@ def agents_restart(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
 
 
 def bad_minute(dice: Dice, shape: ClusterShape, at_us: int) -> list[Timed]:
-    """The nemesis strikes masters and lasting hosts at the moments that matter."""
+    """The nemesis strikes masters and permanent hosts at the moments that matter."""
     kinds = tuple(kind for kind in RANDOM_KINDS if kind == "crash" or dice.rng.random() < 0.4)
     seed = dice.rng.getrandbits(30)
     return [RandomFaults(seed, kinds, dice.one_of(2, 6), at_us // 4, 60 * SECOND_US, agents=len(shape.machines))]

@@ -58,7 +58,7 @@ class Theme(NamedTuple):
     features: set[str]
     lasting_hosts: tuple[int, ...] = (1, 2, 2, 3)
     cpus: tuple[int, ...] = (2, 2, 4)
-    """The choices for the cpus of each lasting host."""
+    """The choices for the cpus of each permanent host."""
     batches: tuple[int, ...] = (2, 3, 4, 5)
     services: tuple[int, ...] = (1, 1, 2)
     """The choices for the number of services, if the day has that feature."""

@@ -46,7 +46,7 @@ class ResourceRequest(NamedTuple):
     host: str = ""
     """The only host that will do, for a service with `every_host` or a task with a volume."""
     is_host_unknown: bool = False
-    """Whether the task's volume has never been used. It may have been made on any lasting host, or on none yet."""
+    """Whether the task's volume has never been used. It may have been made on any permanent host, or on none yet."""
     avoids_failing_hosts: bool = True
     """Whether a host on which the job has failed repeatedly is ruled out. The cluster may avoid it, but need not."""
 

@@ -34,7 +34,7 @@ def _excuse_of_loss(loss: FileLoss) -> Exemption | None:
 
 
 def check_returns(facts: Facts) -> Iterator[Breach]:
-    """Yield a breach for each lasting host that is turned away after a long absence, and with it all its files."""
+    """Yield a breach for each permanent host that is turned away after a long absence, and with it all its files."""
     for silence in facts.calm.silences:
         host = facts.hosts[silence.host]
         is_removed = any(cordon.is_removal for cordon in facts.cordons(host.name, 0, host.quit_s))

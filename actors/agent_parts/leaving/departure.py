@@ -66,7 +66,7 @@ class Ending(NamedTuple):
 
 
 class Departure:
-    """The agent's part that makes an ephemeral agent leave the cluster. It does nothing on a lasting host."""
+    """The agent's part that makes an ephemeral agent leave the cluster. It does nothing on a permanent host."""
 
     def __init__(
         self,

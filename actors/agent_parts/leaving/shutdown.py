@@ -1,4 +1,4 @@
-"""The orderly stop of a lasting host, as by `mesos-actor stop` or before a reboot.
+"""The orderly stop of a permanent host, as by `mesos-actor stop` or before a reboot.
 
 1. The agent persists that its host stops, and tells the leader by a condition, which keeps new tasks away.
 2. Each task gets its own warning, stop signal and grace period. Services with `every_host` go last, as in a drain.

@@ -168,7 +168,8 @@ class HostFacts:
         return ()
 
     def uncut_lasting_offers(self) -> Iterable[Resources]:
-        """Return what services and declared demands have on offer of lasting hosts, unless it is cut to their tasks."""
+        """Return what services and declared demands have on offer of permanent hosts, unless it is cut to their
+        tasks."""
         return ()
 
     def longest_run_us(self, principal: str) -> int:

@@ -15,7 +15,7 @@ from mesos_actor.protocol.messages.registry import AgentRecord
 
 
 def find_superseded(cluster: ClusterState) -> dict[AgentId, AgentEntry | AgentRecord]:
-    """Return the agents that are away, and whose name and work directory a connected, lasting agent has."""
+    """Return the agents that are away, and whose name and work directory a connected, permanent agent has."""
     away: list[AgentEntry | AgentRecord] = [agent for agent in cluster.agents.values() if not agent.connected]
     away += (record for record in cluster.inactive_agents.values() if record.state == "unreachable")
     if not away:

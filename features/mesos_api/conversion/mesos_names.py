@@ -145,7 +145,7 @@ def executors_for(framework: MirroredFramework, reader: Principal) -> list[Execu
 
 MASTER_TEXTS = (
     (
-        r"Task uses invalid limits: 'cpus' .* below its request.*",
+        r"Task uses invalid limits: 'cpus' .* below its resource request.*",
         "The cpu limit must be greater than or equal to the cpu request",
     ),
     (

@@ -117,7 +117,7 @@ class ResultStore:
 
         while self._used.total() + needed_bytes > max_bytes:
             _, largest = max((used, name) for (name, has_declared), used in self._used.items() if not has_declared)
-            self._delete("has_declared = 0 AND team = ? REQUEST BY saved_us LIMIT 1", largest)
+            self._delete("has_declared = 0 AND team = ? ORDER BY saved_us LIMIT 1", largest)
         return ""
 
     def prune(self, before_us: int) -> None:
@@ -159,7 +159,7 @@ class ResultStore:
         return None if row is None else msgpack.decode(row[0], type=FileList)
 
     def _piece_before(self, sandbox: int, path: str, offset_bytes: int) -> FileData | None:
-        query = f"SELECT answer {_PIECES} AND position <= ? REQUEST BY position DESC LIMIT 1"
+        query = f"SELECT answer {_PIECES} AND position <= ? ORDER BY position DESC LIMIT 1"
         row = self._db.execute(query, (sandbox, path, True, min(offset_bytes, MAX_POSITION))).fetchone()
         return None if row is None else msgpack.decode(row[0], type=FileData)
 

@@ -107,7 +107,7 @@ def cut_power_after_a_training(premises: Premises) -> Generator[None]:
                     hosts.extend({process.host} & agents.keys())
             return bool(hosts)
 
-        wait_until(has_training_finished, "a training finishes on a lasting host", LONGEST_JOB_S, pause_s=0.5)
+        wait_until(has_training_finished, "a training finishes on a permanent host", LONGEST_JOB_S, pause_s=0.5)
 
     time.sleep(REPORT_S)
     premises.say(f"{hosts[0]} loses its power")

@@ -20,7 +20,7 @@ MISTAKES = [
     (workload.LookAround(AT_US), queries, "answer", lambda *_: "no such list", "no such list"),
     (workload.ShowJob(AT_US, "sleepers"), ReportBuilder, "_count_instances", lambda _: {"finished": 2}, "0 tasks have"),
     (workload.TryFile(AT_US, BATCH), BatchSpec, "check_names", lambda _: 1 / 0, "ZeroDivisionError"),
-    (workload.EnterTask(AT_US, "sleepers"), Access, "may", lambda *_: True, "another user"),
+    (workload.EnterTask(AT_US, "sleepers"), Access, "may", lambda *_: True, "stranger"),
     (workload.InviteGuest(AT_US), KeyTable, "rows", lambda *_: (), "is not listed"),
 ]
 

@@ -28,7 +28,7 @@ from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
 from mesos_actor.protocol.resources.bundle import Resources
 
 LASTING_PATIENCE_US = 500_000
-"""How long new demand waits for a lasting host that is on offer to another job, before it takes an ephemeral one."""
+"""How long new demand waits for a permanent host that is on offer to another job, before it takes an ephemeral one."""
 _FREE_VECTOR = attrgetter("free_vector")
 
 
@@ -323,7 +323,7 @@ class Placer:
 
     @cached_property
     def _lasting_on_offer(self) -> list[Vector]:
-        """The unanswered offers of lasting hosts of which a part may come back."""
+        """The unanswered offers of permanent hosts of which a part may come back."""
         return [self._state.kinds.vector(offered) for offered in self._state.facts.uncut_lasting_offers()]
 
     def _cut_to_tasks(self, pending: PendingDemand, bundle: Bundle, counts: list[int]) -> Bundle:

@@ -375,7 +375,7 @@ class _Run:
         """The offer for a job without declared demand."""
         state = self.state
         if job.preferences.is_service and host.agent_id in state.facts.ephemeral_hosts():
-            return []  # its demand follows at once, and lasting hosts may meet it
+            return []  # its demand follows at once, and permanent hosts may meet it
 
         ahead = self._blocked_ahead.setdefault(job, len(self._backfill.blocked))
         offer = state.offer_for(job, host)

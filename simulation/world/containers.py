@@ -500,6 +500,9 @@ class FakeContainerizer:
         return ends_us
 
     def _kill(self, container_id: ContainerId, container: FakeContainer, grace_us: int) -> None:
+        if container.ends_us <= self._true_us():
+            return  # like the real launcher, which first reaps what has ended while it stood still
+
         number = _SIGKILL if container.run.ignores_term or not grace_us else _SIGTERM
         delay_us = grace_us if container.run.ignores_term else 0
         at_us = self._true_us() + delay_us + SPAWN_US

@@ -212,3 +212,14 @@ def test_a_host_that_was_off_for_long_returns_and_its_files_stay_for_a_while() -
 
     sim.run(3 * 3_600)
     assert len(sim.agents[0].actor.workload.ended) == 0
+
+
+def test_a_task_that_ends_before_a_stalled_launcher_can_signal_it_has_finished() -> None:
+    sim = hosts("cpus:1")
+    sim.play([batch(1, "job", 20)])
+    sim.faults.add(faults.Stuck("agent0", 10_000_000, 30_000_000, waits_for_disk=True))
+    sim.faults.add(faults.Preempt("agent0", 15_000_000, 1_000_000))
+
+    sim.run(200)
+
+    assert [(run.exit_status, run.has_succeeded) for run in runs_of(sim, "")] == [(0, True)]

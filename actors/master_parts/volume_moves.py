@@ -313,7 +313,8 @@ class VolumeMoves(TermPart):
             self._cancel(ctx, source, move, f"{target.info.hostname} has no free capacity {problem}")
         elif 0 < watch.held_since_us < ctx.now_us - CAPACITY_WAIT_MINUTES * 60 * SECOND_US:
             self._cancel(ctx, source, move, f"too few other instances were ready for {CAPACITY_WAIT_MINUTES} minutes")
-        elif not (sent.digest and received.digest):
+        elif not (sent.digest and received.digest) or _tasks_of(source, move):
+            # The end of a user may still be on its way to the leader, which must not count a volume that is gone.
             if (
                 received.is_ready
                 and not watch.lacks_capacity_since_us

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from mesos_actor import OperationResult
@@ -15,10 +15,10 @@ from tests.simulation.judge.scenes import hosts, runs_of, service
 VOLUME = "db.data.0"
 
 
-def database(other_host: str = "cpus:4;disk:1000", **keys: Any) -> SimCluster:
-    """The service `db` runs on the first of two hosts."""
+def database(other_host: str = "cpus:4;disk:1000", later: Sequence[workload.AnyStep] = (), **keys: Any) -> SimCluster:
+    """The service `db` runs on the first of two hosts. `later` are further steps of its owner."""
     sim = hosts("cpus:4;disk:1000")
-    sim.play([service(1, "db", **{"role": "db", "volume": {"name": "data", "size": 100}, **keys})])
+    sim.play([service(1, "db", **{"role": "db", "volume": {"name": "data", "size": 100}, **keys}), *later])
     sim.until(lambda: bool(runs_of(sim, "db")))
     sim.add_agent(f"{other_host};mem:1024")
     sim.run(3)

@@ -8,15 +8,17 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor import OperationResult, Resources
+from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts import volume_moves
 from mesos_actor.actors.reservations import plans
 from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.instructions import Scale
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.clients import MarkAgentGone
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
 from mesos_actor.protocol.messages.operations import ChangeResources, MoveVolume
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
-from mesos_actor.testing import SimCluster
+from mesos_actor.testing import SimCluster, faults, workload
 from tests.actors.reservations.scenes import VOLUME, database, request
 from tests.protocol.access_rules import rule
 from tests.simulation.cluster.team_scene import ID, ask, rows
@@ -251,3 +253,19 @@ def test_a_target_is_refused_if_another_service_has_what_the_definition_needs(ne
     sim.until(lambda: bool(sim.agents[1].running()))
 
     assert text in ask(sim, "cluster", replace(move_request(sim, 0, 1), needs=Resources.parse(needs))).text
+
+
+@pytest.mark.parametrize("lost_message", range(3, 6))
+@pytest.mark.slow
+def test_a_volume_stays_until_the_leader_has_heard_that_its_user_has_ended(lost_message: int) -> None:
+    sim = database(later=[workload.OrderJob(10 * SECOND_US, "db", Scale(0))])
+    sim.run(9.9 - sim.now_s)
+    sent = sim.world.plan.asked(faults.Drop("agent0", "master", 0))
+    sim.faults.drop("agent0", "master", nth=sent + lost_message)
+    sim.until(lambda: not sim.agents[0].running())
+    assert move(sim).ok
+
+    sim.until(lambda: "received" in phases(sim))
+
+    assert not sim.leader.cluster.agents[sim.agents[0].agent_id].used
+    assert layout(sim, 400) == [EMPTY, (0, [VOLUME])]

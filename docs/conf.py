@@ -62,6 +62,7 @@ maximum_signature_line_length = 88
 toc_object_entries_show_parents = "hide"
 html_theme = "furo"
 html_title = project
+html_search_scorer = str(ROOT / "docs/search_scorer.js")
 html_show_copyright = False
 html_copy_source = False
 

@@ -35,8 +35,8 @@ MAX_NAMESPACE_BYTES = 8 << 20
 ENTRY_BYTES = 1_000
 """Space that each new actor needs besides its constructor's arguments."""
 TENURE_MARGIN_S = 5.0
-"""The time that is added to a tenure (a lease) before its holder is replaced, for clocks that run at different rates
-and a deposed leader.
+"""The time that is added to an incarnation's tenure (its right to run) before it is replaced, for clocks that run at
+different rates and a deposed leader.
 """
 HEARTBEAT_S = 5.0
 """The interval at which a program shows that it is alive. Two are added to its failover timeout."""

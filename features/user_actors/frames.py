@@ -41,7 +41,7 @@ MAX_TEXT_CHARS = 8_000
 PROGRAM = "program-"
 """The prefix of a program's identity, and thus of its channels."""
 TENURE_S = 20.0
-"""The length of an incarnation's lease: it runs handlers for this long after it has sent a report that the supervisor
+"""The length of an incarnation's tenure: it runs handlers for this long after it has sent a report that the supervisor
 then confirmed.
 """
 
@@ -295,8 +295,8 @@ class Assignment(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True, tag=True):
-    """A message from an actor's incarnation to the supervisor that renews its tenure (a lease). If there are `changes`,
-    they are its commit number `commit`.
+    """A message from an actor's incarnation to the supervisor that renews its tenure (its right to run). If there are
+    `changes`, they are its commit number `commit`.
     """
 
     task_id: Token
@@ -365,8 +365,8 @@ class Start(Struct, frozen=True):
 
 
 class Grant(Struct, frozen=True, tag=True):
-    """The supervisor's answer to the `Report` of `sent_s`, which renews the incarnation's tenure (a lease). It is sent
-    only when `commit` is in the registry.
+    """The supervisor's answer to the `Report` of `sent_s`, which renews the incarnation's tenure (its right to run).
+    It is sent only when `commit` is in the registry.
     """
 
     task_id: str

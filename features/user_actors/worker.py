@@ -39,7 +39,7 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 
 RENEW_S = TENURE_S / 5
-"""The interval at which an incarnation renews its tenure (a lease)."""
+"""The interval at which an incarnation renews its tenure (its right to run)."""
 FIRST_REPEAT_S = 0.25
 """The time after which an unanswered report is first repeated."""
 MAX_REPEAT_S = 2.0

@@ -621,20 +621,30 @@ class RandomFaults(Fault, frozen=True):
     """
 
     seed: int
+    """Determines every choice."""
     kinds: tuple[str, ...] = KINDS
+    """The kinds to draw from; see `fault_plans`."""
     max_faults: int = 12
+    """The most faults that are drawn."""
     at_us: int = 0
+    """When the first may strike, in microseconds since the start."""
     lasts_us: int = 60_000_000
+    """For how many microseconds from then on faults are drawn, unless `calm` comes first."""
     masters: int | None = None
+    """Only the first so many masters are struck. None: all."""
     agents: int | None = None
+    """The same for agents."""
     frameworks: int | None = None
+    """The same for frameworks."""
     strands_a_task: bool = False
+    """Whether one fault cuts off a host that has just got a task, until that is unreachable."""
 
     def __post_init__(self) -> None:
         if not self.kinds or not set(self.kinds) <= set(KINDS):
             raise ConfigError(f"kinds {self.kinds!r}: give some of {', '.join(KINDS)}")
 
     def text(self) -> str:
+        """Return the fault in words, for a report."""
         return f"faults are drawn from the seed {self.seed}, from {_moment(self.at_us)} {_until(self.lasts_us)}"
 
 

@@ -141,7 +141,7 @@ class Database:
 
 
 def move_with_kill(cluster: LocalCluster, victim: str, after_s: float) -> str:
-    """Kill and restart a daemon during a move, and repeat the order if it has failed. Returns which was the case."""
+    """Kill and restart a daemon during a move, and repeat the request if it has failed. Returns which it was."""
     target = other_host(cluster)
     command = [*COMMAND, "volume", "move", VOLUME, "--to", target]
     with subprocess.Popen(command, env=cluster.environment(), stdout=subprocess.PIPE) as moving:

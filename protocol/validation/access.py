@@ -1,4 +1,4 @@
-"""Validation and changes of the access table, and of the teams as a whole: that table with what each role gets."""
+"""Validates and edits the access table, and the teams' settings: that table plus quotas, weights and time limits."""
 
 from __future__ import annotations
 

@@ -162,6 +162,8 @@ class TrackedTasks:
         #: Requested kills whose tasks have not ended; resent after every re-registration.
         self.kills: dict[TaskId, Kill] = {}
         self.kill_times: Repeats[TaskId] = Repeats(KILL_REPEAT_US, KILL_REPEAT_MAX_US)
+        #: During `on_update`: the task, if this update is the leader's answer that there is nothing to kill.
+        self._killed_in_vain: TaskId | None = None
         #: Launched task without an update -> launch time, oldest first.
         self.silent: dict[TaskId, int] = {}
         #: When the latest first update came that was late.
@@ -193,10 +195,11 @@ class TrackedTasks:
             operation_id,
         )
         encoded("kill", message)
-        # The leader answers such a kill with UNREACHABLE, so a user's `on_update` that kills again would never rest.
+        # The leader answers such a kill with UNREACHABLE or UNKNOWN, so an `on_update` that kills again would never
+        # rest.
         is_unreachable = known is not None and known.state is TaskState.UNREACHABLE
-        is_repeated = not operation_id and self.kills.get(task_id) == message
-        if is_unreachable and is_repeated and self.link.built_in is None:
+        is_repeated = (is_unreachable and self.kills.get(task_id) == message) or task_id == self._killed_in_vain
+        if is_repeated and not operation_id and self.link.built_in is None:
             return
 
         self.requests.expect(operation_id)
@@ -313,10 +316,15 @@ class TrackedTasks:
             return self.deliveries.is_acknowledged(status.update_id)
         if not self._is_stale(status):
             self.link.ctx = ctx
+            answers_kill = not status.update_id and status.task_id in self.kills
             self.note_status(status)
             if self.gangs.of_task:
                 self.gangs.note(ctx, status)
-            if not self.link.call(ctx, "on_update", status) or self.link.author.manual_acknowledge:
+
+            self._killed_in_vain = status.task_id if answers_kill and status.task_id not in self.kills else None
+            is_handled = self.link.call(ctx, "on_update", status)
+            self._killed_in_vain = None
+            if not is_handled or self.link.author.manual_acknowledge:
                 return False
         return bool(status.update_id) and not self.deliveries.is_acknowledged(status.update_id)
 

@@ -33,7 +33,7 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, Reason, Source, TaskState
-from mesos_actor.testing import FrameworkHarness
+from mesos_actor.testing import FrameworkHarness, cluster
 from tests.actors.framework_parts.driver_bench import AGENT, FRAMEWORK, Bench, offer, sent, status, task, update
 
 ONE = Demand(Role("*"), Resources.of(cpus=1), 3)
@@ -111,6 +111,21 @@ def test_a_kill_at_every_update_of_an_unreachable_task_is_sent_once() -> None:
 
     harness.update("server", TaskState.RUNNING)
     assert len(harness.messages(Kill)) == 2
+
+
+def test_a_kill_at_every_update_of_an_unknown_task_is_sent_once() -> None:
+    class Kills(Framework):
+        def on_registered(self, framework_id: str) -> None:
+            self.reconcile(["ghost"])
+
+        def on_update(self, status: Status) -> None:
+            self.kill(status.task_id)
+
+    sim = cluster(agents=1)
+    scheduler = sim.spawn(Kills)
+    sim.run(10)
+
+    assert [status.state for status in scheduler.statuses] == [TaskState.UNKNOWN, TaskState.UNKNOWN]
 
 
 def test_a_kill_of_a_task_that_nobody_knows_is_answered_to_the_author() -> None:

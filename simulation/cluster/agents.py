@@ -12,7 +12,6 @@ from mesos_actor.actors.agent import Agent
 from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.actors.executor import Executor, ExecutorActor
 from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
 from mesos_actor.features.history.accountant import Accountant
 from mesos_actor.features.mesos_api.http_agent import AgentApis
 from mesos_actor.isolation.checks.port import ChecksPort
@@ -142,7 +141,14 @@ class SimAgent:
     """A simulated machine with an agent. `host` runs the agent process; containers and files outlive that process."""
 
     def __init__(
-        self, world: World, name: str, node: str, settings: AgentSettings, runs: Runs, executors: SimExecutors
+        self,
+        world: World,
+        name: str,
+        node: str,
+        settings: AgentSettings,
+        runs: Runs,
+        executors: SimExecutors,
+        extensions: Sequence[Callable[[Agent], object]],
     ) -> None:
         self.name = name
         self.settings = settings = replace(settings, location=Location(hardware=name))
@@ -197,13 +203,12 @@ class SimAgent:
         self.http_executors: dict[ContainerId, HttpExecutor] = {}
         self.executor_principals: dict[str, tuple[str, str]] = {}
         """Principal -> (framework, executor), for every executor that was started on the machine."""
-        extensions: list[Callable[[Agent], object]] = list(AGENT_EXTENSIONS)
         if settings.http_endpoint:
             self.host.add_port("http", FakeHttp)
             self.host.add_port("host", FakeHostLoad)
             self.host.add_port("libprocess", lambda: FakeLibprocess(self.http))
             self.host.add_port("files", lambda: FakeFiles(self.survivors))
-            extensions.append(partial(AgentApis, "/work"))
+            extensions = (*extensions, partial(AgentApis, "/work"))
         self.host.spawn("agent", lambda: Agent(self._in_this_boot(), extensions), durable=True)
 
     def _probe(self, request: StartCheck) -> bool | None:

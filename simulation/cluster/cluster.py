@@ -29,6 +29,7 @@ from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.actors.master_parts.state.failures import LeaderFailures
 from mesos_actor.actors.master_parts.state.master_process import MasterProcess
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
+from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.history.shell.port import Retention
 from mesos_actor.features.pools.survey import describe_host
@@ -93,6 +94,8 @@ class SimCluster:
         self.when_calm: list[Callable[[], None]] = []
         self.agent_settings: Mapping[str, Any] = {}
         """Fields of AgentSettings that agents have by default."""
+        self.agent_extensions = AGENT_EXTENSIONS
+        """The extensions of the agents that are added from now on."""
         self.agents: list[SimAgent] = []
         self.frameworks: list[SimFramework] = []
         self.executors = SimExecutors(world)
@@ -191,7 +194,7 @@ class SimCluster:
         node = f"tcp://10.0.1.{number}:5051"
         if invited:
             self.world.network.refusals[Node(node)] = self.master_on
-        agent = SimAgent(self.world, name, node, own, runs or self.runs, self.executors)
+        agent = SimAgent(self.world, name, node, own, runs or self.runs, self.executors, self.agent_extensions)
         agent.health.has_check = has_health_check
         return self._begin(agent)
 
@@ -212,7 +215,7 @@ class SimCluster:
         number = len(self.agents)
         name = f"{agent.name}-copy{number}"
         node = f"tcp://10.0.2.{number}:5051"
-        copy = SimAgent(self.world, name, node, agent.settings, agent.runs, self.executors)
+        copy = SimAgent(self.world, name, node, agent.settings, agent.runs, self.executors, self.agent_extensions)
         copy.host.disk = Disk(dict(agent.host.disk.rows))
         return self._begin(copy)
 

@@ -12,6 +12,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
+from mesos_actor.features.curves.sampler import CurveSampler
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.specs.jobs import batch_spec
@@ -171,6 +173,8 @@ class Replay:
 
     def _add_hosts(self) -> None:
         self.sim.agent_settings = QUIET_AGENT
+        # Nobody reads usage curves here, and weeks of samples would take longer than the jobs' own events.
+        self.sim.agent_extensions = tuple(extension for extension in AGENT_EXTENSIONS if extension is not CurveSampler)
         self.sim.cloud.weather.boot_s = self._workload.boot_s
         for group in (group for group in self._workload.hosts if group.pool is None):
             size = group.size

@@ -112,7 +112,7 @@ class _ShareLedger:
         staying = [process for process in present if self._user_of[process] != rich or self._is_lasting(process)]
 
         owed = set()
-        for want in self._wants(poor, from_s, to_s):
+        for want in self._wants(poor, staying, from_s, to_s):
             for host in want.hosts if lead > self._dominant_share(want.amounts) else ():
                 needed = _sum([want.amounts, *(process.amounts for process in staying if process.host == host.name)])
                 if needed <= Counter(host.amounts):
@@ -129,14 +129,18 @@ class _ShareLedger:
         instance = self._facts.instance_of.get(process)
         return not process.task_id or (instance is not None and not instance.group)
 
-    def _wants(self, user: _User, from_s: float, to_s: float) -> Iterator[_Want]:
+    def _wants(self, user: _User, staying: list[Process], from_s: float, to_s: float) -> Iterator[_Want]:
+        """Yield the user's waiting tasks. A staying process rules its host out by a fixed port or a constraint too."""
         facts = self._facts
         hosts = [host for host in facts.record.hosts if is_open(facts, host, from_s, to_s)]
         for work in self.users[user]:
             if isinstance(work, JobTrace):
                 for request in sure_requests(facts, work, from_s, to_s):
                     if request.count == 1 and not (request.workers or request.is_exclusive):
-                        yield _Want(request.shape.amounts, Vacancies(facts, hosts, (), to_s).hosts_for(request))
+                        left = Vacancies(facts, hosts, staying, to_s)
+                        anywhere = request._replace(is_host_unknown=False)
+                        suitable = [host for host in hosts if left.with_hosts([host]).has_space(anywhere)]
+                        yield _Want(request.shape.amounts, suitable)
             elif work.start_s <= from_s and to_s <= work.end_s:
                 yield _Want(work.amounts, [host for host in hosts if host.name not in work.avoided_hosts])
 

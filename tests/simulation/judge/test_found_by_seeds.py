@@ -329,3 +329,14 @@ def test_of_instances_that_started_together_any_may_be_the_minimum(
     together = [running_on(first), running_on(second)]
 
     assert any("job has waited" in breach.text for breach in judge(replace(record, processes=together))) is is_owed
+
+
+@pytest.mark.parametrize("needs", [{"ports": {"http": 1_050}}, {"constraints": ["hostname:UNIQUE"]}])
+def test_no_share_is_owed_on_a_host_that_a_staying_task_rules_out(needs: dict[str, Any]) -> None:
+    sim = hosts("cpus:4")
+    sim.play([batch(0, "pair", 1_000, "bo", cpus=0.5, instances=2, **needs)])
+    sim.play([batch(1, "sweep", 10, cpus=1, instances=45)])
+    sim.run(170)
+
+    assert len(sim.ledger()) == 1 + 45
+    assert sim.breaches() == []

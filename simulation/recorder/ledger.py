@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol import arrays, environment
-from mesos_actor.protocol.messages.agents import KillTask, RunTasks
+from mesos_actor.protocol.messages.agents import KillTaken, KillTask, RunTasks
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -61,6 +61,11 @@ class Ledger:
         self._kills: dict[tuple[str, str], _Kill] = {}
         sim.when_agent_added.append(_keep_history)
         sim.world.listen(KillTask, self._note_kill)
+
+        #: The leader's own kills that have not reached their agents. A scheduler's kills are never confirmed.
+        self._kills_in_flight: dict[tuple[str, str], _Kill] = {}
+        sim.world.listen(KillTaken, self._note_kill_taken)
+        sim.world.listen(Update, self._note_unreachable)
 
         #: The containers in which a session was opened.
         self._entered: set[str] = set()
@@ -120,9 +125,25 @@ class Ledger:
 
     def _note_kill(self, host: str, message: Message) -> None:
         assert isinstance(message, KillTask)
-        if self._sim.is_master(host):
+        key = (message.framework_id, message.task_id)
+        if self._sim.is_master(host) and key not in self._kills:
             kill = _Kill(self._sim.world.now_us, _KILLERS.get(message.killed_by, EndedBy.OPERATOR))
-            self._kills.setdefault((message.framework_id, message.task_id), kill)
+            self._kills[key] = kill
+            if message.killed_by:
+                self._kills_in_flight[key] = kill
+
+    def _note_kill_taken(self, _host: str, message: Message) -> None:
+        assert isinstance(message, KillTaken)
+        key = (message.framework_id, message.task_id)
+        if key in self._kills_in_flight:
+            self._kills.setdefault(key, self._kills_in_flight.pop(key))
+
+    def _note_unreachable(self, _host: str, message: Message) -> None:
+        """The leader forgets its kills when it gives a host up, so one in flight counts again only if it arrives."""
+        assert isinstance(message, Update)
+        key = (message.framework_id, message.status.task_id)
+        if message.status.state is TaskState.UNREACHABLE and key in self._kills_in_flight:
+            self._kills.pop(key, None)
 
     def read(self) -> list[Process]:
         """Return the processes up to now, in the order of their starts."""

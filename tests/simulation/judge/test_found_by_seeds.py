@@ -340,3 +340,22 @@ def test_no_share_is_owed_on_a_host_that_a_staying_task_rules_out(needs: dict[st
 
     assert len(sim.ledger()) == 1 + 45
     assert sim.breaches() == []
+
+
+@pytest.mark.parametrize(("is_heard", "killer"), [(False, EndedBy.SCHEDULER), (True, EndedBy.PREEMPTION)])
+def test_a_preemption_that_was_lost_with_its_host_has_stopped_nothing(is_heard: bool, killer: EndedBy) -> None:
+    """The leader forgets the kill when it gives the host up. If the kill has not arrived, the instance serves on."""
+    sim = hosts("cpus:1", "cpus:0.5", "cpus:0.5")
+    web = service(0, "web", cpus=1, update={"order": "stop-first"})
+    restart = workload.OrderJob(150 * SECOND_US, "web", instructions.Restart())
+    sim.play([web, batch(21, "urgent", 5, cpus=1, priority=1), workload.CancelJob(40 * SECOND_US, "urgent"), restart])
+    if is_heard:
+        sim.faults.stall("agent0", "master", at_s=20, for_s=80)
+    else:
+        sim.faults.isolate("agent0", at_s=20, for_s=80)
+    sim.run(170)
+    first = runs_of(sim, "web")[0]
+
+    assert first.ended_by is killer
+    assert (first.ordered_s < 40) is is_heard
+    assert sim.breaches() == []

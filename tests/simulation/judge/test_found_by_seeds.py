@@ -329,3 +329,33 @@ def test_of_instances_that_started_together_any_may_be_the_minimum(
     together = [running_on(first), running_on(second)]
 
     assert any("job has waited" in breach.text for breach in judge(replace(record, processes=together))) is is_owed
+
+
+@pytest.mark.parametrize("needs", [{"ports": {"http": 1_050}}, {"constraints": ["hostname:UNIQUE"]}])
+def test_no_share_is_owed_on_a_host_that_a_staying_task_rules_out(needs: dict[str, Any]) -> None:
+    sim = hosts("cpus:4")
+    sim.play([batch(0, "pair", 1_000, "bo", cpus=0.5, instances=2, **needs)])
+    sim.play([batch(1, "sweep", 10, cpus=1, instances=45)])
+    sim.run(170)
+
+    assert len(sim.ledger()) == 1 + 45
+    assert sim.breaches() == []
+
+
+@pytest.mark.parametrize(("is_heard", "killer"), [(False, EndedBy.SCHEDULER), (True, EndedBy.PREEMPTION)])
+def test_a_preemption_that_was_lost_with_its_host_has_stopped_nothing(is_heard: bool, killer: EndedBy) -> None:
+    """The leader forgets the kill when it gives the host up. If the kill has not arrived, the instance serves on."""
+    sim = hosts("cpus:1", "cpus:0.5", "cpus:0.5")
+    web = service(0, "web", cpus=1, update={"order": "stop-first"})
+    restart = workload.OrderJob(150 * SECOND_US, "web", instructions.Restart())
+    sim.play([web, batch(21, "urgent", 5, cpus=1, priority=1), workload.CancelJob(40 * SECOND_US, "urgent"), restart])
+    if is_heard:
+        sim.faults.stall("agent0", "master", at_s=20, for_s=80)
+    else:
+        sim.faults.isolate("agent0", at_s=20, for_s=80)
+    sim.run(170)
+    first = runs_of(sim, "web")[0]
+
+    assert first.ended_by is killer
+    assert (first.ordered_s < 40) is is_heard
+    assert sim.breaches() == []

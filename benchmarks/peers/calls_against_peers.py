@@ -30,7 +30,7 @@ OURS = "mesos-actor"
 RUN_LIMIT_S = 900
 PINNED = {
     "ray": ("ray==2.61.0", "numpy"),
-    "dask": ("dask==2026.11.0", "distributed==2026.11.0"),
+    "dask": ("dask==2026.11.0", "distributed==2026.11.0", "numpy"),
     "hyperqueue": ("hyperqueue==0.27.0",),
 }
 NOTES = {
@@ -55,12 +55,15 @@ ROWS = {
 }
 
 
-def interpreter(system: str) -> str:
-    """Install a system if it is pinned, and return the path of its Python."""
+def interpreter(system: str, *, installs: bool = True) -> str:
+    """Install a system if it is pinned and `installs` is set, and return the path of its Python."""
     if system not in PINNED:
         return sys.executable
     directory = PEERS / system
     python = directory / "bin" / "python"
+    if not installs:
+        return str(python)
+
     if not python.exists():
         venv.create(directory, with_pip=True)
     subprocess.run([python, "-m", "pip", "install", "-q", "--disable-pip-version-check", *PINNED[system]], check=True)

@@ -1,8 +1,9 @@
-"""Times the work of large_values.py on one system, in that system's own environment.
+"""Times the work of large_values.py and pipeline.py on one system, in that system's own environment.
 
-    python value_work.py mesos-actor|ray|memory near|apart OUTPUT
+    python value_work.py mesos-actor|ray|dask|memory near|apart|laptop OUTPUT
 
 Writes a JSON object with the figure of each row to OUTPUT. mesos-actor's cluster is that of the environment variables.
+From a laptop, the other systems' clusters run already, at PEER_ADDRESS.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -20,6 +22,7 @@ WORKERS = 2
 READERS = 8
 READ_MIB = 500
 CALLS = 100
+PIPELINES = ["chain", "tree"]
 
 
 class System(NamedTuple):
@@ -40,6 +43,10 @@ def look(array: Any, index: int) -> float:
 
 def step(array: Any) -> Any:
     return array + 1
+
+
+def add(first: Any, second: Any) -> Any:
+    return first + second
 
 
 def warm_up() -> int:
@@ -64,12 +71,17 @@ def time_rows(system: System, rows: list[str]) -> dict[str, float]:
             future = keep(step, future)
         return bool(get(submit(look, future, 0)) == 3)
 
+    def tree() -> bool:
+        pairs = [keep(add, keep(make, 50), keep(make, 50)) for _ in range(2)]
+        return bool(get(submit(look, keep(add, *pairs), 1)) == 4)
+
     work: dict[str, Callable[[], bool]] = {
         "argument": lambda: get(submit(look, make(256), 7)) == 7,
         "result": lambda: get(submit(make, 256)).sum() > 0,
         "put": lambda: share(put(make(90)), 0),
         "plain": lambda: share(make(90)[1:], 1),  # other bytes, which the host does not have yet
         "chain": chain,
+        "tree": tree,
     }
     figures = {}
     for row in rows:
@@ -80,30 +92,44 @@ def time_rows(system: System, rows: list[str]) -> dict[str, float]:
     return figures
 
 
-def time_ours() -> dict[str, float]:
+def time_ours(is_laptop: bool) -> dict[str, float]:
     from mesos_actor import ClusterExecutor
 
     with ClusterExecutor(WORKERS, mem=3_000) as pool:
         system = System(pool.submit, lambda future: future.result(), pool.put, pool.keep)
-        return time_rows(system, ["argument", "result", "put", "plain", "chain"])
+        return time_rows(system, PIPELINES if is_laptop else ["argument", "result", "put", "plain", "chain"])
 
 
-def time_ray(is_apart: bool) -> dict[str, float]:
-    os.environ |= {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}  # loopback only
-    os.environ["RAY_AUTH_MODE"] = "disabled"
-    ray = import_module("ray")
-    cluster = import_module("ray.cluster_utils").Cluster()
-    for cpus in (0, WORKERS) if is_apart else (WORKERS,):
-        cluster.add_node(num_cpus=cpus, object_store_memory=1_500 << 20, include_dashboard=False)
-
-    remote = {function: ray.remote(function) for function in (make, look, step, warm_up)}
+def ray_system(ray: Any) -> System:
+    remote = {function: ray.remote(function) for function in (make, look, step, add, warm_up)}
 
     def submit(function: Any, *args: Any) -> Any:
         return remote[function].remote(*args)
 
+    return System(submit, ray.get, ray.put, keep=submit)
+
+
+def time_ray(where: str) -> dict[str, float]:
+    os.environ |= {"RAY_USAGE_STATS_ENABLED": "0", "RAY_AUTH_MODE": "disabled"}
+    if where == "laptop":
+        ray = import_module("ray")
+        with ray.init(os.environ["PEER_ADDRESS"], _node_ip_address=os.environ["OWN_IP"], logging_level="ERROR"):
+            return time_rows(ray_system(ray), PIPELINES)
+
+    os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # loopback only
+    ray = import_module("ray")
+    cluster = import_module("ray.cluster_utils").Cluster()
+    for cpus in (0, WORKERS) if where == "apart" else (WORKERS,):
+        cluster.add_node(num_cpus=cpus, object_store_memory=1_500 << 20, include_dashboard=False)
     with ray.init(cluster.address):
-        system = System(submit, ray.get, ray.put, keep=submit)
-        return time_rows(system, ["argument", "result", "put", "chain"])
+        return time_rows(ray_system(ray), ["argument", "result", "put", "chain"])
+
+
+def time_dask() -> dict[str, float]:
+    with import_module("distributed").Client(os.environ["PEER_ADDRESS"], timeout=120) as client:
+        client.wait_for_workers(WORKERS)
+        submit = partial(client.submit, pure=False)
+        return time_rows(System(submit, lambda future: future.result(), client.scatter, keep=submit), PIPELINES)
 
 
 def meet(directory: Path) -> None:
@@ -136,8 +162,9 @@ def measure_memory() -> dict[str, float]:
 if __name__ == "__main__":
     _, who, where, output = sys.argv
     parts: dict[str, Callable[[], dict[str, float]]] = {
-        "mesos-actor": time_ours,
+        "mesos-actor": lambda: time_ours(where == "laptop"),
+        "dask": time_dask,
         "memory": measure_memory,
-        "ray": lambda: time_ray(where == "apart"),
+        "ray": lambda: time_ray(where),
     }
     Path(output).write_text(json.dumps(parts[who]()))

@@ -68,7 +68,7 @@ def test_every_page_that_code_or_a_message_names_exists() -> None:
 
 
 def test_the_sweep_of_the_readme_is_that_of_the_guide_whose_commands_are_run() -> None:
-    section = (ROOT / "README.md").read_text().partition("## Sweeps and services")[2]
+    section = (ROOT / "README.md").read_text().partition("## Sweeps, trainings and services")[2]
     shown = section.split("```")[1].splitlines()[1:]
 
     assert any("--again" in line for line in shown)

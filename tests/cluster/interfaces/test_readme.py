@@ -1,8 +1,9 @@
-"""The README's scheduler runs on a real cluster, and the README's test finds that scheduler's mistake."""
+"""The README's scheduler and training run on a real cluster, and the README's test finds that scheduler's mistake."""
 
 from __future__ import annotations
 
 import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -10,12 +11,22 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.members import become_member
-from tests.cluster.real_cluster import LIMIT_S, Cluster
+from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 README = (Path(__file__).resolve().parents[3] / "README.md").read_text()
 PROGRAMS: dict[str, str] = dict(re.findall(r"```python\n# (\S+)\n(.*?)```", README, re.DOTALL))
 """The text of each file, by its name."""
 REACHABLE_TASKS = 'sum(task.state != "UNREACHABLE" for task in self.tasks.values())'
+TRAINING = """
+import pathlib, sys, time
+step = pathlib.Path("out/step")
+if step.exists():
+    print("went on from step", step.read_text())
+    sys.exit()
+step.write_text("90")
+print("saved", flush=True)
+time.sleep(600)
+"""
 
 
 def run_the_test(directory: Path, scheduler: str) -> subprocess.CompletedProcess[str]:
@@ -41,6 +52,25 @@ def test_the_scheduler_runs_its_tasks_for_a_member(bare: Cluster) -> None:
     printed = subprocess.check_output(command, env=bare.environment(), text=True, timeout=2 * LIMIT_S)
 
     assert printed == "12 frames\n"
+
+
+def test_the_training_goes_on_after_a_preemption(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent(resources="cpus:2;mem:2048")
+    (bare.directory / "code").mkdir()
+    bare.write_file("code/train.py", TRAINING)
+    ((submit, wait, shown),) = re.findall(
+        r"^\$ mesos-actor (.* --checkpoint .*)\n\$ mesos-actor (.*)\n(.*)", README, re.M
+    )
+
+    bare.ok(*shlex.split(submit))
+    until(lambda: "saved" in bare.cli("logs", "train").out, "the first attempt has saved")
+    bare.ok("run", "--priority", "10", "--cpus", "2", "--", "true")
+    waited = bare.cli(*shlex.split(wait))
+
+    assert waited.status == 0, waited
+    assert re.search(shown.replace("3h", r"[\w.]+"), waited.out + waited.err), waited
+    assert "went on from step 90" in bare.ok("logs", "train")
 
 
 def test_the_test_prints_the_report_that_is_shown(tmp_path: Path) -> None:

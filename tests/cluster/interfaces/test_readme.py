@@ -66,10 +66,11 @@ def test_the_training_goes_on_after_a_preemption(bare: Cluster) -> None:
     bare.ok(*shlex.split(submit))
     until(lambda: "saved" in bare.cli("logs", "train").out, "the first attempt has saved")
     bare.ok("run", "--priority", "10", "--cpus", "2", "--", "true")
-    waited = bare.cli(*shlex.split(wait))
+    bare.ok(*shlex.split(wait))
 
-    assert waited.status == 0, waited
-    assert re.search(shown.replace("3h", r"[\w.]+"), waited.out + waited.err), waited
+    # The line comes from the history, which hears of an attempt a moment after its end.
+    line = re.compile(shown.replace("3h", r"[\w.]+"))
+    until(lambda: line.search(bare.cli(*shlex.split(wait)).err), "wait reports the preemption")
     assert "went on from step 90" in bare.ok("logs", "train")
 
 

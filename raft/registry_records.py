@@ -294,8 +294,6 @@ class RegistryState:
         """Evict removed frameworks until three limits hold: `max_bytes` for this principal, half of the registry for
         all frameworks, and the registry's total size. Returns the evicted keys."""
         forgotten: list[str] = []
-        if self.version == 1:
-            return ()
         account = self.accounts.of.get(principal)
         accounts = self.accounts
         while max_bytes and account is not None and account.removed and account.size_bytes > max_bytes:

@@ -192,9 +192,7 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     new = AgentRecord(
         agent_id(cluster.cluster_id, cluster.next_agent), info, command.registration, "admitted", command.now_us
     )
-    new = replace(new, key_id=command.key_id)
-    if command.inherits_cordon:
-        new = replace(new, cordon=state.cordon_of_host(info.hostname))
+    new = replace(new, key_id=command.key_id, cordon=state.cordon_of_host(info.hostname))
     if problem := state.space_error(new):
         return NotApplied("full", problem)
     removed: tuple[str, ...] = ()
@@ -404,10 +402,6 @@ def _archive_frameworks(state: RegistryState, _cluster: ClusterRecord, command: 
 def _evict_surplus(state: RegistryState) -> tuple[str, ...]:
     """Evict the removed frameworks beyond MAX_REMOVED_FRAMEWORKS, and return their keys."""
     surplus = len(state.frameworks) - state.live_frameworks - state.accounts.unarchived - MAX_REMOVED_FRAMEWORKS
-    if surplus <= 0:
-        return ()
-    if state.version == 1:
-        return tuple(map(state.drop, _oldest((r for r in state.frameworks.values() if r.removed), surplus)))
     return tuple(state.evict_removed(by_bytes=False) for _ in range(surplus))
 
 

@@ -4,7 +4,7 @@ A frame holds one turn's messages for one peer:
 
     [version, sender's node, epoch, sequence, notice, [[actor, sender's actor, cause, message], ...]]
 
-The first frame that a dialling process sends on a connection has that process's release, such as "0.5.0", in place of
+The first frame that a dialling process sends on a connection has that process's release, such as "0.7.0", in place of
 the version (releases.py). A frame without messages has one more item: true if it is a ping, which asks for any frame in
 reply.
 

@@ -283,9 +283,7 @@ class HttpSecretRecord(Record, frozen=True):
 
 
 class SecretFilesRecord(Record, frozen=True):
-    """A marker in the registry (key `secret-files`) that an AddHttpSecrets has been applied, so that the `from_files`
-    of later ones are ignored.
-    """
+    """A marker in the registry (key `secret-files`) that an AddHttpSecrets has been applied. Only 0.6 reads it."""
 
 
 class ClientKeysRecord(Record, frozen=True):
@@ -416,7 +414,7 @@ class AdmitAgent(Message, frozen=True):
     key_id: str = ""
     """The agent's key, if that came from an invitation."""
     inherits_cordon: bool = False
-    """Whether it gets the cordon of another agent with its host name."""
+    """Always true. Without it, 0.6 would not give the agent the cordon of another agent with its host name."""
 
 
 class UpdateAgent(Message, frozen=True):
@@ -453,7 +451,7 @@ class ForgetAgents(Message, frozen=True):
     keys_until_us: int
     records_until_us: int
     retires_keys: bool = False
-    """Whether a revoked key stays in the registry as a retired one."""
+    """Always true. Without it, 0.6 would delete a revoked key instead of retiring the key."""
 
 
 class AdmitFramework(Message, frozen=True):

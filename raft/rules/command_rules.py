@@ -233,7 +233,7 @@ def job_with_chunk(job: StoredJob, command: AppendToJob) -> StoredJob | str:
 
 
 def job_after_removal(record: FrameworkRecord) -> StoredJob | None:
-    """Return the job of a removed framework, by this version of the rules.
+    """Return the job of a removed framework.
 
     The history takes no files' contents. So a batch keeps its log, with the files for `submit --again`, if the batch is
     unfinished, has output files, or is small.
@@ -273,11 +273,8 @@ def revoke_unused_keys(
     removed = []
     for name, agent in sorted(holders.items()):
         key = state.keys[name]
-        if command.retires_keys:
-            kept_us = RETIRED_EPHEMERAL_US if agent.info.ephemeral else RETIRED_US
-            state.put(replace(key, retired_until_us=command.keys_until_us + kept_us))
-        else:
-            removed.append(state.drop(key))
+        kept_us = RETIRED_EPHEMERAL_US if agent.info.ephemeral else RETIRED_US
+        state.put(replace(key, retired_until_us=command.keys_until_us + kept_us))
 
         invitation = state.invitations.get(key.invitation_id)
         if invitation is not None and invitation.used >= invitation.uses:

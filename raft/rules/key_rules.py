@@ -196,9 +196,8 @@ def add_http_secrets(state: RegistryState, _cluster: ClusterRecord, command: Add
     if new is not None and (refusal := _refusal(state, new, command.link)):
         return refusal
 
-    added: list[AnyClusterRecord] = []
-    if not state.tables[SecretFilesRecord]:
-        added = [SecretFilesRecord(), *command.from_files]
+    # A replica of 0.6 adds this record too, and all replicas must have the same records.
+    added: list[AnyClusterRecord] = [] if state.tables[SecretFilesRecord] else [SecretFilesRecord()]
     for record in added:
         state.put(record)
     if new is None:
@@ -209,8 +208,7 @@ def add_http_secrets(state: RegistryState, _cluster: ClusterRecord, command: Add
         ended.append(state.http_secrets[key_id(command.link)])
     removed = [state.drop(record) for record in ended]
     state.put(new)
-    kept = [record for record in added if record not in ended]
-    return Applied((*kept, new), (*removed, *state.make_space()))
+    return Applied((*added, new), (*removed, *state.make_space()))
 
 
 def _refusal(state: RegistryState, new: HttpSecretRecord, link: str) -> NotApplied | None:

@@ -38,8 +38,8 @@ OnGathered = Callable[[str, Unfetched | None], None]
 """Called with an error, which is empty if all parts have come; and with the holder, if that has caused the error."""
 
 
-class PeerDialer(Protocol):
-    """A worker's sockets to other workers; see `LaneDialer` in transport/lane.py."""
+class Dialer(Protocol):
+    """The sockets from a client or a worker to workers; see `LaneDialer` in transport/lane.py."""
 
     def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None], secret: str = "") -> str: ...
     def send(self, name: str, frame: bytes) -> None: ...
@@ -71,7 +71,7 @@ class Peers:
         self,
         inbox: Inbox,
         submitter: Source,
-        dialer: PeerDialer,
+        dialer: Dialer,
         post: Callable[[PeerFrame], None],
         clock: Callable[[], float],
     ) -> None:

@@ -22,7 +22,7 @@ from mesos_actor.actors.constraints import Constraint, first_unmet
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S, executor_task
 from mesos_actor.features.calls.environment import BUILDING, image_hint
 from mesos_actor.features.calls.lane import MAX_WINDOW_CALLS, Reply
-from mesos_actor.features.calls.peers import Unfetched
+from mesos_actor.features.calls.peers import Dialer, Unfetched
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.kept import Dropped, KeptValues
@@ -44,7 +44,7 @@ from mesos_actor.features.calls.shell.state import (
 )
 from mesos_actor.features.calls.shell.waits import BACKLOG, POOLS, WAITS, CallWaits
 from mesos_actor.features.calls.shell.wire import FileNote, LaneAddress, begun_line
-from mesos_actor.features.calls.shell.workers import TICK_S, Dialer, Links, Received, Workers
+from mesos_actor.features.calls.shell.workers import TICK_S, Links, Received, Workers
 from mesos_actor.features.calls.values import Parcel, Poll, Question
 from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S

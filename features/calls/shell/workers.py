@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.framework import Framework
 from mesos_actor.features.calls.environment import with_modules
 from mesos_actor.features.calls.lane import Request
+from mesos_actor.features.calls.peers import Dialer
 from mesos_actor.features.calls.shell.state import Call, Worker, is_leaving
 from mesos_actor.features.calls.shell.wire import ADDRESS, RELAYED, RETIRE, LaneAddress
 from mesos_actor.features.calls.values import size_of
@@ -33,14 +34,6 @@ REPORT_TICKS = 30
 """The user is told about the first link that has never worked after this many ticks."""
 MAX_LINKS = 256
 """Limit on links, each of which takes two file descriptors. Further workers get their calls as tasks."""
-
-
-class Dialer(Protocol):
-    """The interface to the client's sockets to workers; see `LaneDialer` in transport/lane.py."""
-
-    def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None]) -> str: ...
-    def send(self, name: str, frame: bytes) -> None: ...
-    def hang_up(self, name: str) -> None: ...
 
 
 class Received(NamedTuple):

@@ -197,7 +197,7 @@ class SimSubmitter:
     def tell(self, text: str) -> None:
         self.told.append(text)
 
-    def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None]) -> str:
+    def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None], secret: str = "") -> str:
         self._links[name] = on_frame
         return ""
 
@@ -469,7 +469,7 @@ class SimRunner:
 
 
 class SimValues:
-    """The store of the results that one simulated worker keeps for later calls, and that worker's `PeerDialer`. The
+    """The store of the results that one simulated worker keeps for later calls, and that worker's `Dialer`. The
     inbox and the reading from other workers are real.
     """
 

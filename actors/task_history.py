@@ -35,7 +35,8 @@ EVICTIONS: dict[str, str] = {
     VOLUME_MOVE: "killed because its volume is being moved",
     PREEMPTION: "preempted (CONTAINER_PREEMPTED): other tasks have a stronger claim to its resources",
 }
-"""The status message for each cause for which the cluster itself kills a task."""
+"""The status message for each cause for which the cluster itself kills a task. Do not reword these: the history stores
+only the message, and its queries find the cause by that text (features/history/shell/job_sums.py)."""
 
 
 def note(history: list[Change], time_us: int, state: str, reason: str, message: str) -> None:

@@ -58,6 +58,7 @@ def play_faults(premises: Premises, scenario: Scenario, plants_loss: bool) -> It
     injected = Counter(mark.name for mark in premises.marks)
     counts = ", ".join(f"{name} {count}" for name, count in sorted(injected.items()))
     yield Claim(set(injected) == {fault.name for fault in scenario.faults}, f"{injected.total()} faults: {counts}")
+    yield from premises.claims
 
     premises.say("no more faults; the open work ends")
     premises.begin_evening()

@@ -18,7 +18,7 @@ from collections.abc import Generator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mesos_actor.simulation.judge.files import read_file
 from mesos_actor.simulation.judge.record import (
@@ -34,6 +34,9 @@ from tests.cluster.loop_disks import LoopDisk
 from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until
 from tests.rig.leaders import Lead, read_leads
 from tests.rig.nodes import PROGRAMS, Kind, Node
+
+if TYPE_CHECKING:
+    from tests.rig.checks import Claim
 
 HOST_CPUS = 4
 AGENT_OPTIONS = ("--isolation", "process", "--resources", f"cpus:{HOST_CPUS};mem:16GiB;disk:16GiB")
@@ -177,6 +180,8 @@ class Premises:
         self.record = Record(end_s=NEVER, epoch_s=time.time(), other_roles={"without a job file"})
         self.record.short_outage_s = MISSED_PINGS * layout.ping_interval_ms / 1_000
         self.marks: list[Mark] = []
+        self.claims: list[Claim] = []
+        """What faults have found out about their own effects."""
         self.machines: dict[str, Machine] = {}
         """The hosts with agents, as the judge sees them."""
         self.loop_disks: dict[Host, LoopDisk] = {}
@@ -354,5 +359,7 @@ class Premises:
         rule = f"--members {','.join(team.members)} --roles {team.name} --users {team.unix_user}"
         self.operator.run(f"mesos-actor access set @{team.name} {rule}")
         for name in team.members:
+            if name in self.members:  # of an earlier team too, and has a key
+                continue
             self.members[name] = Person(self.add_host(name), self, name, team.name)
             self.members[name].run(self.operator.run(f"mesos-actor invite user {name}"))

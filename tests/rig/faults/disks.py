@@ -7,7 +7,7 @@ import errno
 import os
 import random
 import shutil
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -41,10 +41,10 @@ def hang_disk(premises: Premises, agent: Node) -> Generator[None]:
 
 
 @contextlib.contextmanager
-def slow_disk(premises: Premises, node: Node) -> Generator[None]:
+def slow_disk(premises: Premises, node: Node, delays_ms: Sequence[int] = SYNC_DELAYS_MS) -> Generator[None]:
     """Delay each sync of the daemon, with strace. An agent's slow disk excuses no kill."""
     calls = "fsync,fdatasync,syncfs"
-    delay_ms = premises.rng.choice(SYNC_DELAYS_MS)
+    delay_ms = premises.rng.choice(delays_ms)
     tracer = f"strace -f -qq -o /dev/null -e trace={calls} -e inject={calls}:delay_exit={delay_ms}ms -p $daemon"
     trouble = premises.trouble(TroubleKind.SLOW, node.name) if node.kind == "agent" else premises.away(node)
     with trouble, node.meddled_with(f"exec {tracer}"):

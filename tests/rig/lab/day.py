@@ -1,6 +1,6 @@
-"""A lab's day: nine members of two teams keep a year-old cluster full with every kind of work.
+"""A lab's day: ten members of two teams keep a year-old cluster full with every kind of work.
 
-Results must be right, and the teams must get their shares. One member runs real trainings. The other members' tasks
+Results must be right, and the teams must get their shares. The sweeps are real trainings. The other tasks
 mostly sleep or wait, since all hosts share this machine.
 """
 
@@ -21,10 +21,10 @@ from mesos_actor.simulation.judge.record import (
 from tests.rig.checks import Claim
 from tests.rig.lab.diary import Diary, Holding, Usage
 from tests.rig.lab.guests import MapReduce, MesosFramework, Store, UvProject
-from tests.rig.lab.layout import REMOTE_MEMBER, TEAMS
+from tests.rig.lab.layout import MEMBER_OF_BOTH, REMOTE_MEMBER, TEAMS
 from tests.rig.lab.past import add_past, check_past
 from tests.rig.lab.pool import open_pool, serve_pool
-from tests.rig.lab.routines import ROUTINES, Shop, open_workplace
+from tests.rig.lab.routines import ROUTINES, Shop, open_workplace, store_team_secrets
 from tests.rig.lab.shares import Sample, judge_shares
 from tests.rig.lab.sweeps import Sweeps
 from tests.rig.premises import HOST_CPUS, Premises
@@ -70,6 +70,7 @@ class Day:
         self._shop = Shop(premises.members["finn"])
         self._shop.open()
         open_workplace(premises.members["cy"])
+        store_team_secrets(premises.members[MEMBER_OF_BOTH])
         self._store = Store(premises.members["ivy"])
         guests = _invite_guests(premises)
         orders = Routine("finn", "orders", self._shop.place_order, pause_s=5, is_request=True)
@@ -82,7 +83,7 @@ class Day:
         operator = self._premises.operator
         while not self._premises.is_evening.wait(SAMPLE_S):
             shares = operator.rows("shares")
-            cpus = {row["principal"]: float(row["held"].get("cpus", 0)) for row in shares if row["principal"]}
+            cpus = {row["role"]: float(row["held"].get("cpus", 0)) for row in shares if not row["principal"]}
             waiting = {row["role"] for row in shares if row["waiting"]}
             do_all_wait = all(team.name in waiting for team in TEAMS)
 
@@ -97,7 +98,7 @@ class Day:
     def _note_usage(self, total_cpus: float) -> None:
         """A member may run several frameworks, so the picture needs the cpus of each job."""
         jobs = (row for row in self._premises.operator.rows("jobs") if "cpus" in row.get("used", ()))
-        holdings = [Holding(row["principal"], row["name"], float(row["used"]["cpus"])) for row in jobs]
+        holdings = [Holding(row["roles"][0], row["name"], float(row["used"]["cpus"])) for row in jobs]
         self._usages.append(Usage(self._premises.now_s(), total_cpus, holdings))
 
     def finish(self) -> Iterator[Claim]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from tests.rig.premises import Layout, Team
 
+MEMBER_OF_BOTH = "jo"
 TEAMS = (
-    Team("ads", "nobody", ("ada", "ben", "cy", "hal", "ivy")),
-    Team("bio", "daemon", ("dee", "eve", "finn", "gil")),
+    Team("ads", "nobody", ("ada", "ben", "cy", "hal", "ivy", MEMBER_OF_BOTH)),
+    Team("bio", "daemon", ("dee", "eve", "finn", "gil", MEMBER_OF_BOTH)),
 )
 REMOTE_MEMBER = "gil"
 """She works from home."""
@@ -22,6 +23,7 @@ LAYOUT = Layout(
 )
 STEADY_HOST = "a1"
 """It has Spark's drivers, and the job with the ssh session."""
+SLOW_HOST = "a2"
 DRAINED_HOST = "a4"
 VANISHING_HOST = "a5"
 STORE_HOSTS = ("a2", "a3", DRAINED_HOST)

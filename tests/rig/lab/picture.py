@@ -29,7 +29,7 @@ class Layer(NamedTuple):
 
 LAYERS = (
     Layer("bio", "PostgreSQL, Redis, web", "#12355B", ("db", "cache", "web", "orders")),
-    Layer("bio", "PyTorch sweeps", "#009E73", ("sweep",)),
+    Layer("bio", "PyTorch trainings", "#009E73", ("sweep", "resumed")),
     Layer("bio", "Python calls", "#2F7ED8", ("calls",)),
     Layer("bio", "Slurm arrays", "#A6D854", ("scan",)),
     Layer("bio", "MapReduce", "#5B2C9F", ("word-count",)),
@@ -42,11 +42,10 @@ LAYERS = (
     Layer("ads", "plain batches, ssh", "#FBE8B8"),
 )
 """From the bottom up. One team has the cool colours, and the other the warm ones."""
-TEAM_OF = {member: team.name for team in TEAMS for member in team.members}
 
 
 def _find_layer(holding: Holding) -> Layer:
-    layers = [layer for layer in LAYERS if layer.team == TEAM_OF[holding.member]]
+    layers = [layer for layer in LAYERS if layer.team == holding.team]
     return next(layer for layer in layers if not layer.kinds or holding.job_name.startswith(layer.kinds))
 
 

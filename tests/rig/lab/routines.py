@@ -9,11 +9,12 @@ import json
 import math
 import time
 import tomllib
+from dataclasses import replace
 from typing import Any
 
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from tests.cluster.separate_hosts import wait_until
-from tests.rig.lab.layout import STEADY_HOST, VANISHING_HOST
+from tests.rig.lab.layout import MEMBER_OF_BOTH, STEADY_HOST, TEAMS, VANISHING_HOST
 from tests.rig.premises import LONGEST_JOB_S, RESULTS_LOST, Person
 from tests.rig.work.job_files import make_batch, run_batch
 from tests.rig.work.routines import Routine
@@ -139,6 +140,31 @@ def run_calls(member: Person, name: str) -> None:
     assert json.loads(output) == [number**3 for number in range(CALLS)], output
 
 
+def store_team_secrets(member: Person) -> None:
+    """Give each team the secret that `work_for_both_teams` reads, under the same name."""
+    for team in TEAMS:
+        member.run(f"echo token-of-{team.name} | mesos-actor secret set token --role {team.name}")
+
+
+def work_for_both_teams(member: Person, name: str) -> None:
+    """Each job of a member of two teams has the Unix user, the secret and the viewers of its own team alone."""
+    for team, other in (TEAMS, reversed(TEAMS)):
+        job_name = f"{name}-{team.name}"
+        result = member.directory / "results" / job_name
+        line = f"echo $(id -un) $(cat $MESOS_ACTOR_SECRETS/token) >{result}"
+        run_batch(replace(member, role=team.name), make_batch(job_name, line, secrets=["token"]))
+        told = result.read_text()
+        assert told == f"{team.unix_user} token-of-{team.name}\n", told
+
+        colleagues = (member.premises.members[one.members[0]] for one in (team, other))
+        is_seen = [any(row["name"] == job_name for row in colleague.list_jobs()) for colleague in colleagues]
+        assert is_seen == [True, False], f"whether {team.name} and {other.name} see {job_name}: {is_seen}"
+
+        job = member.run(f"mesos-actor submit --role {team.name} --user {other.unix_user} --timeout 3m -- true")
+        mixed = member.attempt(f"mesos-actor wait --timeout 3m {job}")
+        assert mixed.returncode and other.unix_user in mixed.stderr, f"status {mixed.returncode}: {mixed.stderr}"
+
+
 ROUTINES = (
     Routine("ada", "files", run_array_with_files, at_once=3),
     Routine("ben", "mpi", run_mpi, pause_s=20),
@@ -146,6 +172,7 @@ ROUTINES = (
     Routine("dee", "array", run_array, at_once=2),
     Routine("eve", "calls", run_calls, pause_s=15),
     Routine("eve", "training", run_training),
+    Routine(MEMBER_OF_BOTH, "two-teams", work_for_both_teams, pause_s=120),
     Routine("cy", "squeue", list_queue, pause_s=2, is_request=True),
     Routine("cy", "ssh", hold_session, is_request=True),
 )

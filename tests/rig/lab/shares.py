@@ -17,16 +17,13 @@ MIN_CONTESTED_SHARE = 0.9
 class Sample(NamedTuple):
     at_s: float
     total_cpus: float
-    cpus_by_member: dict[str, float]
+    cpus_by_team: dict[str, float]
     do_all_teams_wait: bool
-
-    def count_cpus(self, members: Sequence[str]) -> float:
-        return sum(self.cpus_by_member.get(member, 0) for member in members)
 
 
 def measure_deviation(samples: Sequence[Sample]) -> float:
     """Return by what fraction the worst-off team's cpus fell short of an equal share."""
-    held = [sum(sample.count_cpus(team.members) for sample in samples) for team in TEAMS]
+    held = [sum(sample.cpus_by_team.get(team.name, 0) for sample in samples) for team in TEAMS]
     return 1 - min(held) / statistics.mean(held)
 
 
@@ -37,7 +34,7 @@ def judge_shares(samples: Sequence[Sample]) -> Iterator[Claim]:
         return
 
     share = len(contested) / len(samples)
-    use = statistics.mean(sum(sample.cpus_by_member.values()) / sample.total_cpus for sample in contested)
+    use = statistics.mean(sum(sample.cpus_by_team.values()) / sample.total_cpus for sample in contested)
     yield Claim(share >= MIN_CONTESTED_SHARE, f"both teams waited {share:.0%} of the day, with {use:.0%} in use")
 
     last_start_s = max(contested[0].at_s, contested[-1].at_s - WINDOW_S)

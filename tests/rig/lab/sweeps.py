@@ -30,6 +30,9 @@ from tests.rig.premises import LONGEST_JOB_S, RESULTS_LOST, Person, Premises
 REPOSITORY = Path(__file__).resolve().with_name("repository")
 CORPUS = REPOSITORY.parents[3] / "docs"
 GROUP = "train"
+IMAGE = f"{REGISTRY}/{training_image.NAME}:{training_image.TAG}"
+PLAIN = "plain"
+"""The folder of `run_plainly`, in the shared directory."""
 ITEMS = [f"{activation},{rate}" for activation in ("relu", "tanh", "gelu", "silu") for rate in (0.1, 0.2, 0.4, 0.8)]
 MISTAKES = {
     "AttributeError: module 'torch.nn' has no attribute 'Gelu'": {8, 9, 10},
@@ -51,7 +54,7 @@ class Sweep:
         return self.attempts[-1].ids[0]
 
 
-def _copy_repository(directory: Path, corpus: Path) -> None:
+def copy_repository(directory: Path, corpus: Path) -> None:
     """Write the corrected code, with the texts to learn from."""
     shutil.copytree(REPOSITORY, directory, dirs_exist_ok=True)
     shutil.copytree(corpus, directory / "corpus", ignore=shutil.ignore_patterns("*.png"), dirs_exist_ok=True)
@@ -76,7 +79,7 @@ def _make_file(name: str, shared: Path) -> dict[str, Any]:
         "max_running": 3,
         "output_files": ["out=results/%a"],
         "container": {
-            "image": f"{REGISTRY}/{training_image.NAME}:{training_image.TAG}",
+            "image": IMAGE,
             "volumes": [f"{shared}:{shared}"],  # for the witness and the ledger
         },
     }
@@ -85,7 +88,7 @@ def _make_file(name: str, shared: Path) -> dict[str, Any]:
 
 def run_plainly(directory: Path) -> None:
     """Run every training without a cluster or a container. The results of instance N go to `results/N`."""
-    _copy_repository(directory, CORPUS)
+    copy_repository(directory, CORPUS)
     variables = {"PYTHONPATH": str(training_image.PACKAGES)}
     for index, item in enumerate(ITEMS):
         command = [str(training_image.PYTHON), "-S", "train.py", item]
@@ -102,7 +105,7 @@ class Sweeps:
         self._arrays: list[int] = []
         """The numbers of her ended Slurm jobs."""
         self._remade = 0
-        self._plain = premises.shared / "plain"
+        self._plain = premises.shared / PLAIN
         run_plainly(self._plain)
 
         registry = premises.network.add("registry", REGISTRY_NUMBER, "4")
@@ -115,7 +118,7 @@ class Sweeps:
         """Submit a first draft, read why some trainings have failed, and rerun those with corrected code."""
         directory = member.host.disk / name
         corpus = self._plain / "corpus"  # the checkout's documents may be edited during the day
-        _copy_repository(directory, corpus)
+        copy_repository(directory, corpus)
         _add_mistakes(directory)
         author = f"-c user.name={member.user} -c user.email={member.user}@example.org"
         member.run(f"cd ~/{name}; git init --quiet; git add .; git {author} commit --quiet --message 'First draft'")
@@ -124,7 +127,7 @@ class Sweeps:
         self._await_end(sweep)
         self._accounts.check_failures(sweep.attempts[0], MISTAKES)
 
-        _copy_repository(directory, corpus)
+        copy_repository(directory, corpus)
         unfinished = {index for indexes in MISTAKES.values() for index in indexes}
         if any(request.is_removal and request.done_s < NEVER for request in self._premises.record.cordons):
             unfinished |= self._accounts.find_successes_on(VANISHING_HOST, sweep.attempts)  # their files are gone

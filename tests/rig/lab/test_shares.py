@@ -12,6 +12,6 @@ def test_unfair_minutes_do_not_hide_in_a_fair_day(unfair_minutes: range, is_fair
     samples = []
     for minute in range(30):
         cpus = 2 if minute in unfair_minutes else 5
-        samples.append(Sample(60 * minute, 10, {"ada": cpus, "dee": 10 - cpus}, do_all_teams_wait=True))
+        samples.append(Sample(60 * minute, 10, {"ads": cpus, "bio": 10 - cpus}, do_all_teams_wait=True))
 
     assert [claim.holds for claim in judge_shares(samples)] == [True, is_fair]

@@ -2,8 +2,9 @@
 
 Three masters and three agents are started with `mesos-actor start`, as on six hosts (here they share a file system).
 A sweep, a service, a batch, a scheduler written for Apache Mesos, a Slurm script and a Python program use them. Part of
-the sweep fails and is rerun, an update fails, and the leading master is killed. The README's scheduler gets its share
-beside another user's sweep, and then the simulator finds that scheduler's mistake.
+the sweep fails and is rerun, a preempted training goes on from its checkpoint, an update fails, and the leading master
+is killed. The README's scheduler gets its share beside another user's sweep, and then the simulator finds that
+scheduler's mistake.
 The exit status is 0 only if all results are right.
 """
 
@@ -156,6 +157,38 @@ class Tour:
         models = [json.loads((self.home / "models" / f"{rate}.json").read_text()) for rate in RATES]
         check(all(model == {"slope": 3, "offset": 1} for model in models), "each training has delivered the right line")
 
+    def preempt_a_training(self) -> None:
+        self.chapter("An urgent job takes a training's host, and the training goes on from its checkpoint")
+        whole_host = f"--cpus {AGENT_CPUS}"
+        options = f"--name train {whole_host} --uri long_train.py --preemptible --checkpoint out"
+        self.type(f"mesos-actor submit {options} -- python3 long_train.py 0.2")
+        self.cluster.until(lambda: bool(self.list_hosts("train", "RUNNING")))
+        self.cluster.until(lambda: "has saved step 3" in self.output("mesos-actor", "logs", "train"))
+
+        (old_host,) = self.list_hosts("train", "RUNNING")
+        options = f"--name urgent {whole_host} --priority 10 --constraint hostname=={old_host}"
+        self.type(f"mesos-actor submit {options} -- sleep infinity")
+        self.type("mesos-actor wait train && mesos-actor logs train.0.1 | tee train.log")
+        self.type("mesos-actor cancel urgent")
+
+        start, end = (self.home / "train.log").read_text().splitlines()
+        step = int(start.split()[-1])
+        (new_host,) = self.list_hosts("train", "FINISHED")
+        has_gone_on = step >= 3 and new_host != old_host
+        check(
+            has_gone_on,
+            f"the training has stopped on {old_host} after step {step}, and gone on from there on {new_host}",
+        )
+
+        (self.home / "out").mkdir()
+        undisturbed = self.output("python3", "long_train.py")
+        check(end == undisturbed.splitlines()[-1], "an undisturbed run ends with the same slope")
+
+    def list_hosts(self, job: str, state: str) -> list[str]:
+        """Return the hosts of the job's tasks in this state."""
+        tasks = json.loads(self.output("mesos-actor", "tasks", "--all", "--json", job))
+        return [task["hostname"] for task in tasks if task["state"] == state]
+
     def update_a_service(self) -> None:
         self.chapter("A service takes back a bad update by itself")
         self.type("mesos-actor apply web.toml --wait")
@@ -298,6 +331,7 @@ def show(cluster: LocalCluster, clients: str, page: bool) -> None:
         try:
             tour.run_a_command()
             tour.rerun_a_sweep()
+            tour.preempt_a_training()
             tour.update_a_service()
             tour.share_and_fail_over()
             tour.share_between_users()

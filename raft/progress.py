@@ -15,9 +15,9 @@ from mesos_actor.protocol.messages.raft import (
     InstallChunk,
     LogEntry,
     Origin,
-    Timings,
 )
 from mesos_actor.protocol.messages.registry import Followers
+from mesos_actor.protocol.messages.values.timings import Timings
 from mesos_actor.raft.log import Journal
 
 WINDOW = 14

@@ -311,6 +311,7 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
         Exception: Whatever a callback has raised.
     """
     from mesos_actor.actors.executor import ExecutorActor  # a framework's program starts sooner without it
+    from mesos_actor.protocol.messages import MESSAGES  # noqa: F401 - later, an upgrade may have replaced its modules
 
     agent = Address(_variable(environment.AGENT_ADDRESS))
     framework_id = FrameworkId(_variable(environment.FRAMEWORK_ID))

@@ -12,6 +12,7 @@ import msgspec
 from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Term
 from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Few, Id
+from mesos_actor.protocol.messages.values.timings import Timings
 from mesos_actor.protocol.releases import FIRST_ROLLING
 
 MAX_BACKUP_BYTES = 1 << 30
@@ -32,14 +33,6 @@ UNCHANGED = "unchanged"
 """The reason in an answer to ChangeMasters when the committed list of masters is as the request wants it."""
 MAX_REPLICAS = 7
 """The most masters in a cluster. Each stores the registry, and every write waits for a majority."""
-
-
-class Timings(Value, frozen=True):
-    """The shortest and the longest of a daemon's last few samples of one duration."""
-
-    least_us: int
-    """The shortest sample; 0 while there are too few samples."""
-    most_us: int
 
 
 class Origin(Value, frozen=True):

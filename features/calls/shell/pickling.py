@@ -7,10 +7,10 @@ import io
 import pickle
 import sys
 import time
-from collections import ChainMap, deque
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
-from functools import cache, lru_cache, partial
+from functools import cache, partial
 from operator import attrgetter, is_
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, GenericAlias, MethodType, ModuleType, UnionType
 from typing import Any, NamedTuple, TypeVar
@@ -18,13 +18,13 @@ from typing import Any, NamedTuple, TypeVar
 import cloudpickle
 
 from mesos_actor.actors.callback_names import names_in
-from mesos_actor.features.calls.shell.arrays import reduce_array
+from mesos_actor.features.calls.shell.code_pickler import CodePickler
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.handles import ClusterHandle
 from mesos_actor.features.calls.shell.modules import OwnModules
 from mesos_actor.features.calls.shell.outbox import OUTBOX
 from mesos_actor.features.calls.shell.unpickling import resolve_call, resolve_handle, resolve_input
-from mesos_actor.features.calls.shell.wire import SCALARS, SCRIPT_MARK
+from mesos_actor.features.calls.shell.wire import SCALARS
 from mesos_actor.features.calls.values import (
     INLINE_BYTES,
     MIN_BUFFER_BYTES,
@@ -146,8 +146,6 @@ class Snapshot:
 
 MAX_PLAIN_BYTES = 64 << 10
 """Limit on arguments that are pickled apart from their function."""
-MAX_CACHED_CODE = 256
-"""Limit on code objects whose reduced form is kept."""
 MAX_CACHED_FUNCTIONS = 32
 """Limit on functions whose pickle is kept. A full cache is emptied."""
 MAX_CACHED_BYTES = 128 << 10
@@ -250,25 +248,9 @@ def _name(function: Any) -> str:
     return str(getattr(function, "__qualname__", type(function)))
 
 
-_REDUCERS: Any = cloudpickle.Pickler.dispatch_table
+class CallPickler(CodePickler):
+    """The pickler for calls, which may also contain handles and futures."""
 
-
-def _code(code: CodeType) -> tuple[Any, ...]:
-    """Reduce a code object as cloudpickle does, but keep the file name for tracebacks."""
-    return _reduced_code(code, id(code))
-
-
-@lru_cache(MAX_CACHED_CODE)
-def _reduced_code(code: CodeType, _identity: int) -> tuple[Any, ...]:
-    """The identity is part of the key, because code objects from different files can be equal."""
-    make, parts = _REDUCERS[CodeType](code)
-    return make, tuple(code.co_filename if part == "<dynamic-code>" else part for part in parts)
-
-
-class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
-    """cloudpickle's pickler, which here also keeps the file names of code."""
-
-    dispatch_table = ChainMap({CodeType: _code}, _REDUCERS)
     needs_credential = False
     #: Collects the handles of `put`. None: they cannot be pickled.
     handles: list[Handle] | None = None
@@ -276,11 +258,6 @@ class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
     inputs: dict[Future[Any], int] | None = None
 
     def reducer_override(self, obj: Any) -> Any:
-        # Every function that is pickled by value refers to several of cloudpickle's own, which the workers have.
-        # Looking them up would be a large part of the cost of `submit`.
-        if type(obj) is FunctionType and obj.__globals__ is cloudpickle.dumps.__globals__ and not obj.__closure__:
-            return NotImplemented
-
         if issubclass(type(obj), ClusterHandle):
             self.needs_credential = True
         elif type(obj) is Handle and self.handles is not None:
@@ -293,18 +270,7 @@ class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
             if self.inputs is None:
                 raise TypeError("a future can only be part of a call; here, use its result()")
             return resolve_input, (self.inputs.setdefault(obj, len(self.inputs)),)
-        elif array := reduce_array(obj):
-            return array
-
-        reduced = super().reducer_override(obj)
-        if type(obj) is FunctionType and reduced is not NotImplemented and _is_script(obj.__globals__):
-            self.globals_ref[id(obj.__globals__)][SCRIPT_MARK] = True
-        return reduced
-
-
-def _is_script(namespace: dict[str, Any]) -> bool:
-    """`__name__` does not tell: libraries such as attrs generate methods in changed copies of the script's globals."""
-    return namespace is vars(sys.modules["__main__"]) or SCRIPT_MARK in namespace
+        return super().reducer_override(obj)
 
 
 class _NotInline(Exception):

@@ -71,8 +71,6 @@ BEGUN_LINE_BYTES = 64
 """The length of one slot's line in the BEGUN file."""
 RESULTS = "results"
 """Directory of large results and of the lane tasks' journals and sockets in the sandbox."""
-SCRIPT_MARK = "__mesos_actor_script__"
-"""A key in the pickled globals of the functions of the submitter's script."""
 VALUES = ".values"
 """The link in the sandbox to the parts of large values that the worker holds."""
 

@@ -16,8 +16,8 @@ from typing import Any
 import cloudpickle
 import msgspec
 
+from mesos_actor.features.calls.shell.code_pickler import CodePickler
 from mesos_actor.features.calls.shell.modules import is_installed
-from mesos_actor.features.calls.shell.pickling import CallPickler
 from mesos_actor.features.user_actors.api import Actor, Ref
 from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES, Code
 from mesos_actor.protocol.errors import InvalidInput
@@ -26,7 +26,7 @@ _NAMES = re.compile(r"[^\W\d]\w*").findall
 _REGISTRY_LOCK = threading.Lock()
 
 
-class _Pickler(CallPickler):
+class _Pickler(CodePickler):
     """Collects the names in postponed annotations. cloudpickle leaves them out, because no code refers to them."""
 
     def __init__(self, file: io.BytesIO, by_value: set[str]) -> None:

@@ -1,9 +1,9 @@
-"""An upgrade from the checkout to a made-up next release, one host at a time, under a member's work.
+"""An upgrade from the previous release to the checkout, one host at a time, under a member's work.
 
     python -m tests.release.rolling [--cgroups]
 
 Three masters and three agents go there, back, and there again, and the leader is killed once. The upgrade is then
-finished while one host still lags. Needs root and etcd.
+finished while one host still lags. Needs root, etcd, and the previous release's commit in git.
 
 With --cgroups the tasks are confined containers under user-mode Linux: one master and one agent, one way, and no image,
 whose layers that kernel cannot mount. Under QEMU without KVM, this work had not all begun after 25 minutes.
@@ -28,15 +28,18 @@ from mesos_actor.protocol.releases import THIS
 from mesos_actor.runtime.local_processes import ClusterProcesses, free_ports
 from mesos_actor.simulation.judge.record import NEVER, Record, Trouble, TroubleKind
 from tests.cluster.real_cluster import until
-from tests.release.building import ROOT
+from tests.release.building import ROOT, UV, build, output_of
 from tests.release.rolling.host import PATIENCE_S, SMALL, Host
 from tests.release.rolling.image import CachedImage
-from tests.release.rolling.next_release import NEXT, install_releases
 from tests.release.rolling.work import Work, pack_python
 from tests.rig.premises import HOST_CPUS, describe_machine
 
 CANNOT_RUN_HERE = 3
-WITH_NEW_KEY = ("--key", "niceness=7", *SMALL, "--", "nice")
+VM_LIMIT_S = 1_800
+PREVIOUS_COMMIT = "a33eee6aa"
+TRAINING = 'cat out/state || { echo "from $RIG_HOST" > out/state; echo begun; sleep infinity; }; echo "on $RIG_HOST"'
+"""The first attempt saves a state and waits to be stopped. An attempt that finds the state prints it, and ends."""
+WITH_NEW_KEY = ("--checkpoint", "out", *SMALL, "--", TRAINING)
 SERVICE = {"name": "newer", "cpus": 0.1, "mem": 64, "command": ["sleep", "infinity"]}
 
 
@@ -133,57 +136,60 @@ class Site(ClusterProcesses):
 
     def check_new_client_refused(self) -> None:
         error = self.new.fails("jobs")
-        assert f"install mesos-actor {THIS} for the client" in error, error
+        assert f"install mesos-actor {THIS.previous} for the client" in error, error
 
-    def use_new_client(self) -> None:
-        """Before the finish, the newer client may do all that the way back allows, and nothing else."""
-        self.work.apply(dict(SERVICE), self.new)
-        attempts: list[tuple[str, ...]] = [("submit", *WITH_NEW_KEY), ("run", *WITH_NEW_KEY)]
-        for name in ("newer", "another"):  # a change of a service, and a new service
-            path = self.new.site.directory / f"{name}.json"
-            path.write_text(json.dumps(SERVICE | {"name": name, "role": "lab", "niceness": 7}))
-            attempts.append(("apply", str(path)))
-        for arguments in attempts:
+    def check_new_key_refused(self) -> None:
+        path = self.new.site.directory / "training.json"
+        task = {"name": "step", "command": ["true"], "checkpoint": "out"}
+        path.write_text(json.dumps({"name": "training", "task": [task]}))
+        for arguments in (("submit", *WITH_NEW_KEY), ("run", *WITH_NEW_KEY), ("apply", str(path))):
             error = self.new.fails(*arguments)
-            assert f"niceness: is new in mesos-actor {NEXT}" in error and "finish-upgrade" in error, error
-        self.say("the new key is refused")
+            assert f"checkpoint: is new in mesos-actor {THIS}" in error and "finish-upgrade" in error, error
+        self.say(f"the new key is refused: {error.strip()}")
 
     def go_there_and_back(self) -> None:
         self.move(self.masters[:2], "new")
         self.kill_leader()
         error = self.operator.fails("finish-upgrade")
-        assert f"runs mesos-actor {THIS}" in error, error
+        assert f"runs mesos-actor {THIS.previous}" in error, error
         self.move([*self.masters[2:], *self.agents], "new")
-        self.use_new_client()
+        self.work.apply(dict(SERVICE), self.new)  # the newer client may do all that the way back allows
+        self.check_new_key_refused()
         self.move([*self.agents, *self.masters[::-1]], "old")
         assert [row["state"] for row in self.old.rows("tasks", "newer")] == ["RUNNING"]
         assert "infinity" in self.old.ok("show", "--definition", "newer")
 
-    def check_new_key_waits(self) -> None:
-        reason = self.new.ok("why", "niceness")
-        assert f"mesos-actor>={NEXT}" in reason and "new keys" in reason, reason
+    def submit_training(self, host: Host, *options: str) -> None:
+        self.new.ok("submit", *options, "--name", "training", "--constraint", f"hostname=={host.name}", *WITH_NEW_KEY)
 
-    def finish(self) -> str:
-        """Finish the upgrade before the last host has it, and end the work. Returns the work's summary."""
+    def finish(self) -> None:
+        """Finish the upgrade before the last host has it. A job with the new key waits for that host."""
+        last = self.agents[-1]
+        self.check_new_key_refused()
         self.operator.ok("finish-upgrade")
-        self.new.ok("submit", "--name", "niceness", *WITH_NEW_KEY)
-        self.check_new_key_waits()
-        self.move(self.agents[-1:], "new")
-        self.check_new_key_waits()  # every launcher still runs a member of the store
+        self.submit_training(last)
+        reason = self.new.ok("why", "training")
+        assert f"mesos-actor>={THIS}" in reason, reason
+        self.move([last], "new")
 
-        summary = self.work.end()
-        self.say("the work has ended")
-        self.old.ok("wait", "niceness")
-        assert int(self.old.ok("logs", "--stdout", "niceness")) == min(19, os.nice(0) + 7)
-        assert "niceness = 7" in self.new.ok("show", "--definition", "niceness")
-        assert f"install mesos-actor {NEXT}" in self.old.fails("show", "--definition", "niceness")
-        assert "1 finished" in self.old.ok("show", "niceness")
+    def check_new_key_works(self) -> None:
+        """A stopped task finds its folder on another host, if there is one. Both launchers are still the old ones."""
+        first, last = self.agents[0], self.agents[-1]
         until(
-            lambda: {row["release"] for row in self.old.rows("hosts")} == {str(NEXT)},
-            "all launchers are replaced",
-            PATIENCE_S,
+            lambda: [row["state"] for row in self.old.rows("tasks", "training")] == ["RUNNING"], "it runs", PATIENCE_S
         )
-        return summary
+        until(lambda: self.old.ok("logs", "--stdout", "training") == "begun\n", "the state is saved", PATIENCE_S)
+        assert 'checkpoint = "out"' in self.new.ok("show", "--definition", "training")
+        assert f"install mesos-actor {THIS}" in self.old.fails("show", "--definition", "training")
+
+        self.old.ok("cancel", "training")
+        self.submit_training(first, "--again", "training")
+        self.old.ok("wait", "training")
+        printed = self.old.ok("logs", "--stdout", "training")
+        assert printed == f"from {last.name}\non {first.name}\n", printed
+        assert "1 finished" in self.old.ok("show", "training")
+        assert {row["release"] for row in self.old.rows("hosts")} == {str(THIS)}
+        self.say(f"a task on {first.name} has found the checkpoint from {last.name}")
 
     def check_no_way_back(self, host: Host) -> None:
         def read_files() -> dict[Path, int]:
@@ -194,7 +200,7 @@ class Site(ClusterProcesses):
         until(lambda: not self.launcher_pid(host.name), "the idle launcher exits", PATIENCE_S)
         before = read_files()
         ended = host.attempt(*self.old.program, "start", "--config", str(host.config))
-        assert ended.returncode and f"install mesos-actor {NEXT}" in ended.stderr, ended
+        assert ended.returncode and f"install mesos-actor {THIS}" in ended.stderr, ended
         changes = read_files().items() ^ before.items()
         assert not changes, changes
 
@@ -208,17 +214,32 @@ class Site(ClusterProcesses):
             self.check_new_client_refused()
             self.say("the work runs")
             if not self.has_cgroups:
+                image.run(self.old, self.agents[0], image.name)
                 self.go_there_and_back()
             self.move([*self.masters, *self.agents[:-1]], "new")
-            summary = self.finish()
+            self.finish()
+            self.check_new_key_works()
+            summary = self.work.end()
+            self.say("the work has ended")
+        if not self.has_cgroups:
+            image.run_on_all(self.old, self.agents)
 
         verdict = self.work.judge(self.operator)
         self.check_no_way_back(self.agents[0])
         self.check_no_way_back(self.masters[0])
         logs = {log.stem: log.read_text() for log in self.directory.glob("*.log")}
         assert [name for name, text in logs.items() if "Traceback" in text] == []
-        assert all("greeted" in logs[agent.name] for agent in self.agents)
-        print(f"From {THIS} to {NEXT} without a restart: {summary}; {verdict}")
+        print(f"From {self.old.version} to {self.new.version} without a restart: {summary}; {verdict}")
+
+
+def install_releases(directory: Path) -> None:
+    """Make the environments `old` and `new`, from the wheels of the previous release and of the checkout."""
+    for release, revision in (("old", PREVIOUS_COMMIT), ("new", "")):
+        _, wheel = build(directory / f"{release}-dist", revision)
+        environment = directory / release
+        output_of(*UV, "venv", "--python", sys.executable, environment)
+        output_of(*UV, "pip", "install", "--compile-bytecode", "-p", environment, wheel)
+        (environment / "version").write_text(wheel.name.split("-")[1])
 
 
 def rehearse(releases: Path, *, has_cgroups: bool) -> None:
@@ -255,9 +276,10 @@ def main() -> int:
         install_releases(releases)
     if options.cgroups and not os.environ.get("MESOS_ACTOR_IN_VM"):
         inside = ["python", "-m", "tests.release.rolling", "--cgroups", "--releases", str(releases)]
-        return subprocess.call(
-            [ROOT / "scripts/vm", "--user-mode", "--timeout", "1800", "--memory", "4096", "--", *inside]
-        )
+        # The interrupt prints the logs, which are gone when the machine ends.
+        limit = ["timeout", "--signal", "INT", str(VM_LIMIT_S)]
+        machine = ["--user-mode", "--timeout", str(VM_LIMIT_S + 300), "--memory", "4096"]
+        return subprocess.call([ROOT / "scripts/vm", *machine, "--", *limit, *inside])
     rehearse(releases, has_cgroups=options.cgroups)
     return 0
 

@@ -78,10 +78,3 @@ class Host:
 
     def rows(self, *arguments: str) -> Any:
         return json.loads(self.ok(*arguments, "--json"))
-
-    def slurm(self, program: str, *arguments: str) -> str:
-        """The standard output of one of Slurm's commands, which must end well."""
-        folder = self.site.directory / f"{self.name}-bin"
-        if not folder.exists():
-            self.execute(*self.program, "slurm", "install", str(folder))
-        return self.execute(str(folder / program), *arguments)

@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Any
 
 import mesos_actor
-from mesos_actor import Cluster, ClusterExecutor, Framework, Offer, Resources, Status, TaskState, command_task
+from mesos_actor import Cluster, ClusterExecutor, Framework, Offer, Ref, Resources, Status, TaskState, command_task
+from mesos_actor.transport.codec import EARLY_MESSAGES
 
 from .own_code import Counter, examine, wait_once
 
@@ -79,10 +80,20 @@ def call_all_the_time(cluster: Cluster, host: str) -> int:
     return count
 
 
+def check_late_imports(actor: Ref[Counter]) -> None:
+    """Make an actor's process load more modules, after its installation has been replaced."""
+    for value in range(EARLY_MESSAGES + 1):  # the answer to each commit is a message
+        actor.ask(Counter.save, value).result()
+    assert actor.ask(Counter.count_in_child).result() == 1
+    assert actor.ask(Counter.add).result() == 2, "the actor has restarted"
+
+
 def serve_visits(cluster: Cluster, host: str, options: dict[str, Any]) -> int:
     request = Path(f"{host}.visit")
     count = 0
+    actor = cluster.spawn(Counter, constraints=[f"hostname=={host}"])
     while True:
+        assert actor.ask(Counter.add).result() == 1
         # These are opened before the host changes its release, and have no worker until their first call.
         with open_executor(host) as plain, open_executor(host, **options) as older:
             while not request.exists():
@@ -94,6 +105,7 @@ def serve_visits(cluster: Cluster, host: str, options: dict[str, Any]) -> int:
                 assert found == version, f"a worker on {host} has {found}, and not {version}"
                 assert results == [zlib.crc32(LARGE), LARGE[::-1]]
 
+        check_late_imports(actor)
         actor = cluster.spawn(Counter, constraints=[f"hostname=={host}"])
         assert actor.ask(Counter.version).result() == request.read_text()
         count += 1

@@ -29,3 +29,10 @@ class Counter(mesos_actor.Actor):
 
     def version(self) -> str:
         return mesos_actor.__version__
+
+    def save(self, value: int) -> None:
+        self.persist("value", value)
+
+    async def count_in_child(self) -> int:
+        child = await self.spawn(Counter)
+        return await child.ask(Counter.add)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pty
 import shlex
@@ -52,9 +53,11 @@ def start_waiting(cluster: Cluster, job: str, prefix: str = "") -> tuple[LocalPr
     front = cluster.spawn_program(f"wait-{job}", ["bash", "-c", f"{prefix} exec {OURS} wait {job}"], None)
 
     def worker() -> psutil.Process | None:
-        for process in map(psutil.Process, residents_at(cluster.directory)):
-            if Path(f"/proc/{process.pid}/fd/1").resolve() == front.output and has_connected(process):
-                return process
+        for pid in residents_at(cluster.directory):
+            with contextlib.suppress(psutil.NoSuchProcess):  # a worker that the front has given up on ends at once
+                process = psutil.Process(pid)
+                if Path(f"/proc/{pid}/fd/1").resolve() == front.output and has_connected(process):
+                    return process
         return None
 
     found = until(worker, "a worker talks to the master")

@@ -129,6 +129,11 @@ class Gatherer:
                 guest.credit = min(MAX_CREDIT, max(FIRST_CREDIT, guest.credit + 1))
                 self._book.end(kept, self._state.now_us, is_used=True)
 
+        # The launch shows what the guest wants. If it only replaces its own task, a guess would otherwise last for as
+        # long as the richer jobs' longest task.
+        for guessed in [kept for kept in guest.hosts if self._book.on[kept].is_guess]:
+            self._book.end(guessed, self._state.now_us)
+
     def note_end(self, job: QueueEntry, host: Host, vector: Vector) -> None:
         """Note that tasks of any job have ended, and that `vector` is free again."""
         if kept := self._kept_host_for(job, host):

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
 
+from mesos_actor import Framework, Offer, Resources, command_task
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.simulation.cluster.workload import AnyStep, RunGuest
 from mesos_actor.simulation.drawing.guests import draw_guest_run
@@ -13,7 +15,7 @@ from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.simulation.runs.trial import play
 from mesos_actor.testing import SimCluster, workload
 from tests.simulation.cluster.unruly_schedulers import why
-from tests.simulation.judge.scenes import POOL, batch, hosts
+from tests.simulation.judge.scenes import POOL, batch, hosts, runs_of
 
 TASK_S = 10
 HOST = "cpus:4;gpus:4"
@@ -134,6 +136,33 @@ def test_capacity_that_does_not_grow_is_given_back() -> None:
     sim = played(400, notebook, sweep(), guest(resources="cpus:4;mem:32"), host_count=1)
 
     assert mean_tasks(sim, 60, of_guest=False) >= 3.9
+
+
+class OneAtATime(Framework):
+    """Runs one small task after another, and declines all offers meanwhile."""
+
+    launches = 0
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        for offer in offers:
+            share = offer.resources.take(Resources.of(cpus=0.1, mem=32))
+            if share is None or self.tasks:
+                self.decline(offer)
+            else:
+                self.launches += 1
+                self.accept(offer, [command_task(f"link-{self.launches}", ["sleep", "5"], share)])
+
+
+@pytest.mark.slow
+def test_a_guest_that_launches_all_it_wants_keeps_no_host_for_long() -> None:
+    sim = hosts(HOST)
+    sim.spawn(OneAtATime())
+    lasting = batch(0, "lasting", 10_000, "bo", cpus=1.5, time_limit="3h")
+    sim.play([lasting, batch(1, "sweep", TASK_S, "bo", cpus=0.5, instances=5_000, max_running=2)])
+
+    sim.run(600)
+
+    assert len(runs_of(sim, "t.")) >= 0.85 * 2 * 600 / TASK_S
 
 
 def test_nothing_is_kept_on_a_host_that_is_not_busy() -> None:

@@ -15,8 +15,11 @@ from tests.rig.ledger import count_effects, read_ledger
 from tests.rig.premises import Person
 
 PAGE_ADDRESS = re.compile(r"(http://\S+/page/)\?token=(\S+)")
-HOST_RESTARTED = "the host was restarted while it ran"
-"""An attempt that a power cut has ended is listed as failed, and must have this reason (docs/work/batches.md)."""
+HOST_RESTARTED = re.compile("the host was restarted while it ran|The host was stopped or restarted")
+"""An attempt that a power cut has ended is listed as failed, and its reason must name the restart
+(docs/work/batches.md). The second wording is for an attempt that had only just begun, so that the launcher's log has
+nothing of it.
+"""
 
 
 def _read_indexes(text: str) -> set[int]:
@@ -108,7 +111,9 @@ class Accounts:
 
         rows = self._read_page("tasks", job)["rows"]
         cut_off = {process.task_id for process in self._list_processes(job) if process.ended_by is EndedBy.POWER_CUT}
-        explained = {row["task_id"] for row in rows if row["state"] == "failed" and HOST_RESTARTED in row["message"]}
+        explained = {
+            row["task_id"] for row in rows if row["state"] == "failed" and HOST_RESTARTED.search(row["message"])
+        }
         ended = (row for row in rows if row["state"] in ("finished", "failed"))
         ended = (row for row in ended if row["task_id"] not in cut_off & explained)
         shown = {(row["task_id"], self._name_machine(row["host"]), row["state"]) for row in ended}

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Container, Mapping
 from typing import TypeVar
 
-from mesos_actor.protocol.messages.values.timings import Timings
+from mesos_actor.protocol.messages.timings import Timings
 
 K = TypeVar("K")
 SLOW_FACTOR = 4

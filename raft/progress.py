@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.raft import (
     Origin,
 )
 from mesos_actor.protocol.messages.registry import Followers
-from mesos_actor.protocol.messages.values.timings import Timings
+from mesos_actor.protocol.messages.timings import Timings
 from mesos_actor.raft.log import Journal
 
 WINDOW = 14

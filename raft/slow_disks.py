@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from mesos_actor.protocol.messages.containers import ReportCondition
 from mesos_actor.protocol.messages.raft import SLOW_DISK_CONDITION
-from mesos_actor.protocol.messages.values.timings import Timings
+from mesos_actor.protocol.messages.timings import Timings
 from mesos_actor.protocol.slowness import SLOW_FACTOR, TimingWindow, find_slow, timings_text
 from mesos_actor.raft.progress import SILENT_S
 from mesos_actor.raft.replica import Replica

@@ -25,6 +25,7 @@ from mesos_actor.protocol.messages.bounds import All, Data, Few, Id, Indexes, Ma
 from mesos_actor.protocol.messages.containers import FetchState
 from mesos_actor.protocol.messages.history import LaunchOrigin
 from mesos_actor.protocol.messages.operations import ResourceState
+from mesos_actor.protocol.messages.timings import Timings
 from mesos_actor.protocol.messages.values import (
     AgentInfo,
     Condition,
@@ -34,7 +35,6 @@ from mesos_actor.protocol.messages.values import (
     Task,
     TaskReport,
 )
-from mesos_actor.protocol.messages.values.timings import Timings
 from mesos_actor.protocol.releases import FIRST_ROLLING
 from mesos_actor.protocol.resources.bundle import Resources
 

@@ -12,7 +12,7 @@ import msgspec
 from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Term
 from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Few, Id
-from mesos_actor.protocol.messages.values.timings import Timings
+from mesos_actor.protocol.messages.timings import Timings
 from mesos_actor.protocol.releases import FIRST_ROLLING
 
 MAX_BACKUP_BYTES = 1 << 30

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.protocol.messages.values.timings import Timings
+from mesos_actor.protocol.messages.timings import Timings
 from mesos_actor.protocol.slowness import TimingWindow, find_slow
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.health import SLOW_HANDLER_US, SLOW_SYNC_US
-from mesos_actor.protocol.messages.values.timings import Timings
+from mesos_actor.protocol.messages.timings import Timings
 from mesos_actor.protocol.slowness import find_slow
 
 

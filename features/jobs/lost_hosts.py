@@ -13,6 +13,11 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Reason, TaskState
 
+MAX_CUT_OFFS = 10
+"""The number of times in a row that the end of a pool's host may cut work off before that counts as reaching a time
+limit, although the work has had only a part of each host's life. Hosts that end in turns could otherwise pass it to and
+fro for ever.
+"""
 FORGIVE_US = 8 * 3_600 * 1_000_000
 """The running time of an attempt that forgives one earlier loss of a host."""
 

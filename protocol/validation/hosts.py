@@ -24,11 +24,6 @@ MAX_TIME_NS = 2**63 - 1
 """The largest start or duration of a maintenance window."""
 MAX_POOLS = 50
 """The most pools in a cluster."""
-MAX_CUT_OFFS = 10
-"""The number of times in a row that the end of a pool's host may cut work off before that counts as reaching a time
-limit, although the work has had only a part of each host's life. Hosts that end in turns could otherwise pass it to and
-fro for ever.
-"""
 MAX_POOL_HOSTS = 1_000
 """The most hosts in one pool."""
 

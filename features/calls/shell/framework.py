@@ -47,6 +47,7 @@ from mesos_actor.features.calls.shell.wire import FileNote, LaneAddress, begun_l
 from mesos_actor.features.calls.shell.workers import TICK_S, Links, Received, Workers
 from mesos_actor.features.calls.values import Parcel, Poll, Question
 from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
+from mesos_actor.features.jobs.lost_hosts import MAX_CUT_OFFS
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.flow import PATIENCE_S, PIECE_BYTES
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId
@@ -59,7 +60,6 @@ from mesos_actor.protocol.messages.values.tasks import DEFAULT_KILL_GRACE_MS
 from mesos_actor.protocol.ownership import EVICTORS
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
-from mesos_actor.protocol.validation.hosts import MAX_CUT_OFFS
 
 MAX_STARTS = 10
 """Maximum launches of a call that never starts. It then fails with the cluster's last error."""

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor.features.jobs.lost_hosts import (
     FORGIVE_US,
+    MAX_CUT_OFFS,
     LostHosts,
     after_running,
     are_too_many,
@@ -26,7 +27,6 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.ownership import DRAIN, EVICTORS
 from mesos_actor.protocol.task_state import Notice, Reason, TaskState
-from mesos_actor.protocol.validation.hosts import MAX_CUT_OFFS
 
 if TYPE_CHECKING:  # reading records needs no specs
     from mesos_actor.features.jobs.specs.jobs import TaskSpec

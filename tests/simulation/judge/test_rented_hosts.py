@@ -9,13 +9,13 @@ import pytest
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord, after_end, end_of, failure_text
+from mesos_actor.features.jobs.lost_hosts import MAX_CUT_OFFS
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.hosts import HostEnding
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.ownership import DRAIN
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
-from mesos_actor.protocol.validation.hosts import MAX_CUT_OFFS
 from mesos_actor.testing import SimCluster, workload
 from tests.features.jobs.job_cluster import rows
 from tests.features.pools.pool_cluster import problems

@@ -143,7 +143,9 @@ class Files:
 
 
 @pytest.fixture
-def files(tmp_path: Path) -> Iterator[Files]:
+def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Files]:
+    """The disk has plenty of space. If the real one had little, the collector would scan and delete more."""
+    monkeypatch.setattr(collector, "space_of", lambda _: Space(1 << 40, 1 << 40))
     bench = Files(tmp_path / "work")
     yield bench
     bench.port.close()

@@ -162,8 +162,8 @@ class TrackedTasks:
         #: Requested kills whose tasks have not ended; resent after every re-registration.
         self.kills: dict[TaskId, Kill] = {}
         self.kill_times: Repeats[TaskId] = Repeats(KILL_REPEAT_US, KILL_REPEAT_MAX_US)
-        #: During `on_update`: the task, if this update is the leader's answer that there is nothing to kill.
-        self._killed_in_vain: TaskId | None = None
+        #: During `on_update`: the kill to which this update is the leader's answer, if there was nothing to kill.
+        self._vain_kill: Kill | None = None
         #: Launched task without an update -> launch time, oldest first.
         self.silent: dict[TaskId, int] = {}
         #: When the latest first update came that was late.
@@ -198,7 +198,9 @@ class TrackedTasks:
         # The leader answers such a kill with UNREACHABLE or UNKNOWN, so an `on_update` that kills again would never
         # rest.
         is_unreachable = known is not None and known.state is TaskState.UNREACHABLE
-        is_repeated = (is_unreachable and self.kills.get(task_id) == message) or task_id == self._killed_in_vain
+        is_pending = is_unreachable and self.kills.get(task_id) == message
+        is_answered = known is None and message == self._vain_kill
+        is_repeated = is_pending or is_answered
         if is_repeated and not operation_id and self.link.built_in is None:
             return
 
@@ -316,14 +318,14 @@ class TrackedTasks:
             return self.deliveries.is_acknowledged(status.update_id)
         if not self._is_stale(status):
             self.link.ctx = ctx
-            answers_kill = not status.update_id and status.task_id in self.kills
+            answered_kill = None if status.update_id else self.kills.get(status.task_id)
             self.note_status(status)
             if self.gangs.of_task:
                 self.gangs.note(ctx, status)
 
-            self._killed_in_vain = status.task_id if answers_kill and status.task_id not in self.kills else None
+            self._vain_kill = None if status.task_id in self.kills else answered_kill
             is_handled = self.link.call(ctx, "on_update", status)
-            self._killed_in_vain = None
+            self._vain_kill = None
             if not is_handled or self.link.author.manual_acknowledge:
                 return False
         return bool(status.update_id) and not self.deliveries.is_acknowledged(status.update_id)

@@ -128,6 +128,22 @@ def test_a_kill_at_every_update_of_an_unknown_task_is_sent_once() -> None:
     assert [status.state for status in scheduler.statuses] == [TaskState.UNKNOWN, TaskState.UNKNOWN]
 
 
+def test_a_different_kill_is_sent_although_the_first_was_in_vain() -> None:
+    class NamesTheHost(Framework):
+        def on_registered(self, framework_id: str) -> None:
+            self.kill("ghost")
+
+        def on_update(self, status: Status) -> None:
+            self.kill(status.task_id, "some-agent")
+
+    sim = cluster(agents=1)
+    scheduler = sim.spawn(NamesTheHost)
+    sim.run(10)
+
+    # Each of the two kills has its answer. The third kill would repeat the second.
+    assert [status.state for status in scheduler.statuses] == [TaskState.UNKNOWN, TaskState.UNKNOWN]
+
+
 def test_a_kill_of_a_task_that_nobody_knows_is_answered_to_the_author() -> None:
     bench = Bench()
     bench.register()

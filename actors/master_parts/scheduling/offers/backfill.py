@@ -179,12 +179,8 @@ class Backfill:
 
     def _plan(self, planner: Planner, job: QueueEntry) -> PlannedStart | None:
         state = self._state
-        # The run skips the equal jobs behind this one, so what was once planned for them no longer holds.
-        if state.plans and job in state.waiting:
-            signature = state.search_signature(job)
-            for other in list(state.plans):
-                if other is not job and state.search_signature(other) == signature:
-                    state.forget_plan(other)
+        if job in state.waiting:
+            self._forget_equal_plans(job)
 
         if job not in state.waiting or not planner.may_plan(job):
             state.plans.pop(job, None)
@@ -208,6 +204,16 @@ class Backfill:
             job.is_unplaceable = plan is None
         self._store(job, plan, snapshot.work)
         return plan
+
+    def _forget_equal_plans(self, job: QueueEntry) -> None:
+        """The run skips the equal jobs behind this one, so what was once planned for them no longer holds."""
+        state = self._state
+        stored = state.waiting[job].signature
+        for other in list(state.plans):
+            # This runs for each of thousands of blocked jobs, so the stored signatures are compared first.
+            is_similar = other is not job and state.waiting[other].signature == stored
+            if is_similar and state.search_signature(other) == state.search_signature(job):
+                state.forget_plan(other)
 
     def _read_hosts(self) -> bool:
         """Bring the readings up to date, once in a run. If that takes several runs, ask for the next."""

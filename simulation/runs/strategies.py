@@ -249,9 +249,9 @@ class ClusterMachine(RuleBasedStateMachine):
     `run_state_machine_as_test` (see SIM_SETTINGS).
     """
 
-    MASTERS = 3
+    MASTERS: int = 3
     """The number of masters."""
-    AGENTS = 3
+    AGENTS: int = 3
     """The number of agents at the start."""
 
     def __init__(self) -> None:

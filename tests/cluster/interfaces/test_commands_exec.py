@@ -72,10 +72,17 @@ def test_output_is_never_cut_unasked(box: CommandHandle) -> None:
 
 
 def test_invalid_arguments_are_refused_at_once(box: CommandHandle) -> None:
-    wrong: list[dict[str, Any]] = [{"command": []}, {"env": {"A": 1}}, {"timeout_s": 0}, {"max_bytes": 0}]
-    for arguments in (*wrong, {"input": "text"}):
+    valid: dict[str, Any] = {"command": "true"}
+    wrong: list[dict[str, Any]] = [
+        {"command": []},
+        {"env": {"A": 1}},
+        {"timeout_s": 0},
+        {"max_bytes": 0},
+        {"input": "text"},
+    ]
+    for arguments in wrong:
         with pytest.raises(InvalidInput):
-            box.exec(**{"command": "true"} | arguments)
+            box.exec(**valid | arguments)
 
 
 def test_a_cancellation_and_a_time_limit_kill_the_programs_processes(box: CommandHandle) -> None:

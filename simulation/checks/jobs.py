@@ -10,7 +10,7 @@ from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.features.commands.runs import CommandRun
-from mesos_actor.features.jobs.cron import SCHEDULED_TIME
+from mesos_actor.features.jobs.cron import SCHEDULED_TIME, Cron
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
 from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
@@ -299,7 +299,8 @@ class DormantJobsMissNothing(ClusterInvariant):
 
 class JobsRepeatNothing(ClusterInvariant):
     """Invariant: the successive schedulers of a job never launch one task id twice, or start two runs for one time.
-    Only the release after a restore lets them launch again what no connected agent remembers.
+    Only the release after a restore lets them launch again what no connected agent remembers. A run that a user has
+    triggered is an extra one, even in the very second of a scheduled run.
     """
 
     name = "jobs-repeat-nothing"
@@ -336,9 +337,18 @@ class JobsRepeatNothing(ClusterInvariant):
                 self.fail_later(f"{host} launched {min(twice)} again")
             self._launched |= keys
         elif isinstance(message, SubmitJob) and CRON_LABEL in message.info.labels:
-            log = JobLog()
-            log.replay(message.chunks)
-            run, _ = read_state(log.state)
-            key = (FrameworkId(run.labels[CRON_LABEL]), run.spec["task"][0]["env"][SCHEDULED_TIME], repr(run.spec))
-            if self._runs.setdefault(key, message.operation_id) != message.operation_id:
-                self.fail_later(f"{host} submitted a second batch for {key[:2]}")
+            self._check_run(host, message)
+
+    def _check_run(self, host: str, message: SubmitJob) -> None:
+        cron_id = FrameworkId(message.info.labels[CRON_LABEL])
+        cron = self.author_of(cron_id)
+        _, _, number = message.operation_id.rpartition("-")
+        if isinstance(cron, Cron) and any(run.manual and str(run.number) == number for run in cron.runs.values()):
+            return
+
+        log = JobLog()
+        log.replay(message.chunks)
+        batch, _ = read_state(log.state)
+        key = (cron_id, batch.spec["task"][0]["env"][SCHEDULED_TIME], repr(batch.spec))
+        if self._runs.setdefault(key, message.operation_id) != message.operation_id:
+            self.fail_later(f"{host} submitted a second batch for {key[:2]}")

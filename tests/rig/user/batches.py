@@ -222,7 +222,7 @@ class BatchPlot(Plot):
     def _apply_definition(self) -> None:
         terminal = self.terminal
         definition = terminal.do('mesos-actor show --definition "$job" | tee again.toml')
-        terminal.do(": >$LEDGER/runs")
+        terminal.do(": >$LEDGER/runs; : >$LEDGER/status")  # or `await` would end with the status of an early `wait`
         terminal.assign("copy", "mesos-actor apply again.toml")
         if "schedule = " in definition:
             terminal.do(f"rm -f $LEDGER/{self.victim}.*; mesos-actor cron trigger $name; await 1 began")

@@ -90,7 +90,11 @@ FACTORS: dict[str, dict[str, Value]] = {
         "explicit": Value("--role ads --user nobody", {"role": "ads", "user": "nobody"}),
         "tolerant": Value("--max-failures 2 --no-reuse", {"max_failures": 2, "reuse_container": False}),
         "watched": Value("--health-cmd true --idle-limit 1h", {"health_check": {"shell": "true"}, "idle_limit": "1h"}),
-        "resumable": Value("--checkpoint saved --checkpoint-wait 1h", {"checkpoint": "saved", "checkpoint_wait": "1h"}),
+        "resumable": Value(
+            "--checkpoint saved --checkpoint-wait 1h",
+            {"checkpoint": "saved", "checkpoint_wait": "1h"},
+            "mkdir -p saved && echo step >>saved/steps",
+        ),
         "abrupt": Value("--stop-signal HUP --kill-grace 1s", {"stop_signal": "HUP", "kill_grace": "1s"}),
         "shell-line": Value("--shell"),
         "one-by-one": Value("--max-running 1", {"max_running": 1}),
@@ -152,7 +156,8 @@ CONFLICTS = (
     Conflict(
         "service calls actors",
         "shape output name start meanwhile repair fetch sequel earlier-job later-job "
-        "forgotten-package cancel cancel-one flaky checkpoint slow modest tolerant watched one-by-one warned",
+        "forgotten-package cancel cancel-one flaky checkpoint slow modest tolerant watched one-by-one warned "
+        "resumable",
         "these are for batches",
     ),
     Conflict("service", "teammate", "the services of a team share their names"),

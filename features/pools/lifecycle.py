@@ -86,6 +86,8 @@ class Lifecycle:
         self._listed: frozenset[str] | None = None
         self._listed_us = 0
         self._away_since_us: dict[str, int] = {}
+        #: When this leader first looked at the pool.
+        self._first_pass_us = 0
 
     @property
     def pool(self) -> Pool:
@@ -188,6 +190,7 @@ class Lifecycle:
     def advance(self, agents: Mapping[str, AnyAgent], cordons: Mapping[str, Cordon], now_us: int) -> PoolState:
         """Return the state after what has happened. `agents` are those that are not gone, by their hosts' names.
         `cordons` are by those names too, and include the last ones of gone agents."""
+        self._first_pass_us = self._first_pass_us or now_us
         away = (host.name for host in self.hosts if host.name in agents and not _is_connected(agents[host.name]))
         self._away_since_us = {name: self._away_since_us.get(name, now_us) for name in away}
 
@@ -270,7 +273,11 @@ class Lifecycle:
             return launch.error
         if self.has_vanished(host):
             return f"{host.name} did not join, and the provider does not list it"
-        if now_us >= host.since_us + self.pool.boot_timeout_ms * 1_000:
+
+        deadline_us = host.since_us + self.pool.boot_timeout_ms * 1_000
+        if host.since_us < self._first_pass_us:  # it may have booted while there was no leader to join
+            deadline_us = max(deadline_us, self._first_pass_us + RECONNECT_US)
+        if now_us >= deadline_us:
             return f"{host.name} did not join within {exact_text(self.pool.boot_timeout_ms)}"
         return ""
 

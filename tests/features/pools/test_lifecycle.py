@@ -132,6 +132,26 @@ def test_hosts_that_do_not_join_are_terminated_and_tried_ever_more_rarely() -> N
     assert "did not join within 30s" in problems(sim)["pool-launch"]
 
 
+@pytest.mark.parametrize("dead_share", [0, 1])
+@pytest.mark.parametrize("outage_s", [29, 35, 200])
+def test_a_host_that_had_no_leader_to_join_gets_time_from_the_next(outage_s: int, dead_share: int) -> None:
+    sim = with_pool()
+    sim.cloud.weather = Weather(boot_s=10, dead_share=dead_share)
+    batch(sim, 1)
+    sim.until(lambda: bool(sim.cloud.running))
+    (name,) = sim.cloud.running
+    sim.master.crash()
+    sim.run(outage_s)
+    sim.master.start()
+    sim.until(lambda: sim.leading() is not None)
+
+    sim.run(8)
+    assert name in sim.cloud.running
+    sim.run(4)
+    assert ("pool-launch" in problems(sim)) == bool(dead_share)
+    assert (name in sim.cloud.running) != bool(dead_share)
+
+
 def test_a_new_leader_waits_ten_seconds_for_a_missing_agent_before_it_starts_a_host() -> None:
     sim = with_pool(1)
     sim.agents[0].host.crash()

@@ -173,7 +173,7 @@ BLIND = (
         "pools",
         "After a failover, a host that never joins is paid for for ever, and the work that waits for it never starts.",
         "features.pools.lifecycle",
-        old="        if now_us >= host.since_us + self.pool.boot_timeout_ms * 1_000:\n",
+        old="        if now_us >= deadline_us:\n",
         new="        if launch is not None and now_us >= launch.asked_us + self.pool.boot_timeout_ms * 1_000:\n",
     ),
     Bug(

@@ -82,6 +82,8 @@ class Work:
     def start(self, hosts: Sequence[str], image: str, worker_options: dict[str, Any]) -> None:
         laptop = self.laptop
         shutil.copy(PROGRAMS / "witness.py", self.shared)
+        self._start_gang()
+
         shutil.copytree(Path(__file__).with_name("laptop"), laptop.site.directory / "laptop")
         arguments = (str(PATIENCE_S), str(self.stop_file), json.dumps(worker_options), *hosts)
         self._spawn("program", laptop.program[0], "-m", "laptop", *arguments)
@@ -91,8 +93,6 @@ class Work:
 
         store = tomllib.loads((ROOT / "examples/etcd/etcd.toml").read_text())
         self.apply(store | {"instances": len(hosts), "min_instances": len(hosts) - 1})
-        line = f"until [ -e {self.stop_file} ]; do sleep 2; done"
-        self.apply(make_batch("gang", line, instances=3, gang=True, cpus=0.1, mem=64, time_limit="3h"))
         until(lambda: len(laptop.rows("endpoints", "etcd")) == len(hosts), "the store is ready", PATIENCE_S)
         addresses = [row.split()[0] for row in laptop.ok("endpoints", "etcd").splitlines()[1:]]
         writer = (sys.executable, str(PROGRAMS / "writer.py"))
@@ -100,6 +100,14 @@ class Work:
 
         self.sweeps = ThreadPoolExecutor(1).submit(self._run_sweeps)
         self._await(self.programs["run"].out, "the waiting command has begun")
+
+    def _start_gang(self) -> None:
+        """The ranks must start within seconds of each other. A virtual machine with one busy core cannot do that while
+        it starts ten other containers, so the gang goes first."""
+        line = f"until [ -e {self.stop_file} ]; do sleep 2; done"
+        self.apply(make_batch("gang", line, instances=3, gang=True, cpus=0.1, mem=64, time_limit="3h"))
+        until(self.ledger.exists, "a rank has started", PATIENCE_S)
+        until(lambda: self.ledger.read_text().count(" start ") == 3, "all ranks have started", PATIENCE_S)
 
     def _run_sweeps(self) -> int:
         count = 0

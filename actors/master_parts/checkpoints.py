@@ -62,6 +62,10 @@ FIRST_RELEASE = Release(0, 7)
 
 _Attempt = tuple[str, int, FrameworkId, str]
 """The identity of an attempt: its key and number, its job, and its Unix user."""
+_Directory = tuple[AgentId, str, int, str]
+"""The identity of a part on an agent: the agent, and the part's key, number and version. The other fields of a part
+change while it is being copied, and the copy must go on.
+"""
 
 
 class _Heard(msgspec.Struct):
@@ -119,7 +123,7 @@ class Checkpoints(TermPart):
         #: key -> the job that has last asked for it. That is how a waiting rerun keeps an ended job's checkpoint.
         self._claims: dict[str, FrameworkId] = {}
         self._handovers: dict[_Attempt, _Handover] = {}
-        self._evacuations: dict[Holding, _Copy] = {}
+        self._evacuations: dict[_Directory, _Copy] = {}
         #: (key, agent) -> when and why that agent could not take a part
         self._refusals: dict[tuple[str, AgentId], tuple[int, str]] = {}
         #: The agents that get steps in the next pass, even if they have nothing to copy or to launch.
@@ -410,7 +414,8 @@ class Checkpoints(TermPart):
             problems: list[str | None] = []
             for holding in filter(self._is_at_stake, self._holdings_of(agent.agent_id, report)):
                 is_awaited = holding.is_in_use or holding.part.key in launching
-                problems.append(None if is_awaited else self._evacuate(ctx, holding, before.get(holding)))
+                copy = before.get(_directory_of(holding))
+                problems.append(None if is_awaited else self._evacuate(ctx, holding, copy))
             if None not in problems:
                 verdicts[agent.agent_id] = next(filter(None, problems), "")
         return verdicts
@@ -454,7 +459,7 @@ class Checkpoints(TermPart):
             ctx.warn("checkpoint_not_copied", task=part.writer.task_id, text=copy.error)
             self._refusals[part.key, copy.target] = (ctx.now_us, copy.error)
         else:
-            self._evacuations[holding] = copy
+            self._evacuations[_directory_of(holding)] = copy
         return None
 
     def _choose_target(self, part: HeldPart) -> AgentId | None:
@@ -469,3 +474,8 @@ class Checkpoints(TermPart):
         ]
         best = min(hosts, key=lambda agent: (agent.info.ephemeral, self._load[agent.agent_id]), default=None)
         return None if best is None else best.agent_id
+
+
+def _directory_of(holding: Holding) -> _Directory:
+    part = holding.part
+    return holding.agent_id, part.key, part.number, part.version

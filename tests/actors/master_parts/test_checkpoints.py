@@ -20,7 +20,7 @@ from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.judge.record import Process
 from mesos_actor.simulation.world.agent_ports import FakeTransfers
 from mesos_actor.testing import SimCluster, cluster
-from tests.features.jobs.job_cluster import ask, instruct, outcome, rows, submit
+from tests.features.jobs.job_cluster import ask, cancel, instruct, outcome, rows, submit
 from tests.simulation.cluster.drain_scene import drain, fail_over, load
 
 pytestmark = pytest.mark.slow
@@ -216,6 +216,29 @@ def test_a_host_that_is_removed_in_order_gives_up_its_checkpoint_first() -> None
     instruct(sim, job, "update", hold=False)
 
     assert has_all_of(await_start(sim), sim.ledger()[0])
+
+
+@pytest.mark.parametrize("ends_after_s", [-5, 10], ids=["before the drain", "during the copy"])
+def test_the_checkpoint_of_a_cancelled_job_leaves_a_removed_host_by_one_copy(
+    monkeypatch: pytest.MonkeyPatch, ends_after_s: int
+) -> None:
+    monkeypatch.setattr(FakeTransfers, "COPY_US", 30_000_000)
+    sim, job = train()
+    instruct(sim, job, "update", hold=True)
+    agent_id = first_host(sim).agent_id
+
+    if ends_after_s < 0:
+        cancel(sim, job)
+        sim.run(-ends_after_s)
+    drain_first_host(sim, mark_gone=True)
+    sim.until(lambda: bool(folders(other_host(sim))))
+    first_copy = folders(other_host(sim))
+    if ends_after_s > 0:
+        sim.run(ends_after_s)
+        cancel(sim, job)
+    sim.until(lambda: agent_id not in sim.leader.cluster.agents, 120)
+
+    assert folders(other_host(sim)) == first_copy
 
 
 def test_the_only_host_is_drained_but_not_removed() -> None:

@@ -18,7 +18,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.jobs import JobKind, SubmitJob
-from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
+from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused, Teardown
 from mesos_actor.simulation.world.host import Host
 from mesos_actor.testing import SimCluster
 
@@ -92,6 +92,10 @@ def submit(sim: SimCluster, kind: JobKind, spec: Any, principal: str = "ann", **
 def instruct(sim: SimCluster, job: FrameworkId, do: str = "show", operation_id: str = "", **more: Any) -> Any:
     operation = OperationId(operation_id or f"instruct-{len(sim.world.hosts)}")
     return json.loads(data_of(ask(sim, Instruct(operation, job, json.dumps({"do": do, **more}).encode()))))
+
+
+def cancel(sim: SimCluster, job: FrameworkId) -> None:
+    data_of(ask(sim, Teardown(job, OperationId("cancel")), "cluster"))
 
 
 def outcome(sim: SimCluster, job: FrameworkId) -> str:

@@ -14,13 +14,13 @@ from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.failures import RESTART_INTENSITY
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.protocol import labels
-from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.jobs import PARENT_LABEL, WORKERS_LABEL
-from mesos_actor.protocol.messages.scheduler import Refused, Teardown
+from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.validation import rules
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.history.old_cluster import type_command
-from tests.features.jobs.job_cluster import ask, data_of, outcome, rows, submission, submit
+from tests.features.jobs.job_cluster import ask, cancel, outcome, rows, submission, submit
 
 ROOT = Path(__file__).parents[3]
 LISTED = (*labels.NUMBERS, *labels.FLAGS, *labels.NAMES, *labels.DOCUMENTS)
@@ -35,10 +35,6 @@ def problems(sim: SimCluster) -> dict[str, Any]:
 
 def running(sim: SimCluster) -> set[str]:
     return {task["task_id"] for task in rows(sim, "tasks", "cluster", state="RUNNING")}
-
-
-def cancel(sim: SimCluster, job: FrameworkId) -> None:
-    data_of(ask(sim, Teardown(job, OperationId("cancel")), "cluster"))
 
 
 def give_services_a_label(monkeypatch: pytest.MonkeyPatch, name: str, value: str) -> None:

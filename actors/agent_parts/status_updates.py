@@ -20,7 +20,7 @@ from mesos_actor.actors.agent_parts.update_streams import Stream, TaskKey, Updat
 from mesos_actor.actors.agent_parts.workload import HostedFramework, PoolLifetime, TaskRun, Workload
 from mesos_actor.actors.composition import Composition, timer
 from mesos_actor.actors.settings import AgentSettings
-from mesos_actor.actors.task_history import with_killer
+from mesos_actor.actors.task_history import BRIEF_TEXT, with_killer
 from mesos_actor.protocol import arrays
 from mesos_actor.protocol.environment import GANG_RANK
 from mesos_actor.protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, UpdateId, local, run_id
@@ -97,11 +97,12 @@ class StatusUpdates:
         self._started: dict[TaskRun, None] = {}
         self._finished: dict[Array, list[tuple[TaskRun, InstanceEnd]]] = {}
         self._to_forget: list[ContainerId] = []
-        #: ended tasks of removed frameworks, not yet reported to any master
+        #: ended tasks whose updates the master may lack, not yet reported to any master
         self._unreported_ends: deque[TaskReport] = deque(maxlen=MAX_UNREPORTED_ENDS)
         #: reports of such tasks since the agent last registered
         self.sent_end_reports = 0
-        self._has_registered = False
+        #: when the agent last registered; None if it has not since its start
+        self._registered_us: int | None = None
         self.streams = streams
         self.composition = composition
         #: Updates since the agent started, by state.
@@ -399,8 +400,8 @@ class StatusUpdates:
         self.forget_if_empty(ctx, framework)
 
     def _forget_and_report(self, ctx: Context, framework: HostedFramework, run: TaskRun) -> None:
-        """Like `forget`, for a task whose framework was removed before it learned of the end. The master may know of
-        the task only through this report; if the report is lost, the next Pong makes the master request it."""
+        """Like `forget`, for a task whose terminal update the master may lack, as when its framework was removed
+        first. If the report is lost, the next Pong makes the master request it."""
         self.forget(ctx, framework, run)
         if run.stream.ended is not None:
             self._unreported_ends.append(run.stream.ended)
@@ -498,7 +499,10 @@ class StatusUpdates:
             framework = self._workload.frameworks.get(framework_id)
             if framework is not None and task_id in framework.runs:
                 run = framework.runs[task_id]
-                self.forget(ctx, framework, run)
+                if self._was_end_shortened(stream):
+                    self._forget_and_report(ctx, framework, run)
+                else:
+                    self.forget(ctx, framework, run)
                 if run.task.group_executor:
                     self._end_group_executor(ctx, framework, run.task.group_executor)
             else:
@@ -511,6 +515,15 @@ class StatusUpdates:
             ctx.set_timer(SAVE_TIMER, SAVE_AFTER_US)
         if updates:
             self._send(ctx, updates)
+
+    def _was_end_shortened(self, stream: Stream) -> bool:
+        """Whether the last registration had only the beginning of the message of the task's end. The framework may have
+        got the update through an earlier leader, and then this leader lacks the rest.
+        """
+        if self._registered_us is None or not stream.history:
+            return False
+        ended_us, _, _, message = stream.history[-1]
+        return ended_us <= self._registered_us and len(message) > BRIEF_TEXT
 
     def _end_group_executor(self, ctx: Context, framework: HostedFramework, name: ExecutorId) -> None:
         """Report the exit of Mesos' default executor after its last task, unless a custom executor has the same id."""
@@ -533,12 +546,12 @@ class StatusUpdates:
         """Send all unacknowledged updates after the agent has registered."""
         self._send(ctx, self.streams.resume(ctx.now_us))
         self.sent_end_reports = 0
-        self._has_registered = True
+        self._registered_us = ctx.now_us
         self._report_ends(ctx)
 
     def sent_reports(self) -> int:
         """Return the value of `RegisterAgent.reports`. A restart or a full queue may have dropped unsent reports."""
-        if self._has_registered and len(self._unreported_ends) < MAX_UNREPORTED_ENDS:
+        if self._registered_us is not None and len(self._unreported_ends) < MAX_UNREPORTED_ENDS:
             return self.sent_end_reports
         return -1
 

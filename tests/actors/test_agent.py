@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Persist, Send
 from mesos_actor.actors.agent_parts.registration import MAX_QUEUED_TASKS
+from mesos_actor.actors.task_history import BRIEF_TEXT
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -24,6 +25,7 @@ from mesos_actor.protocol.ids import (
     node_of,
 )
 from mesos_actor.protocol.messages.agents import (
+    AcknowledgeUpdate,
     KillTaken,
     KillTask,
     Ping,
@@ -704,6 +706,27 @@ def recalled(message: Message) -> tuple[str, str]:
     assert isinstance(message, RecalledTasks) and message.unasked
     (task,) = message.tasks
     return task.task_id, task.state.value
+
+
+@pytest.mark.parametrize("has_registered_again", [False, True])
+@pytest.mark.parametrize("text", ["no such file", "no such file" * 10], ids=["short", "long"])
+def test_an_end_is_reported_in_full_only_if_a_registration_has_shortened_it(
+    bench: Bench, text: str, has_registered_again: bool
+) -> None:
+    container = launch(bench, command("t"))
+    bench.now_us += 1
+    status = only(Update, bench.port(ContainerFailed(container, "spawn", text))).status
+    if has_registered_again:
+        bench.lose("tcp://10.0.0.1:5050")
+        bench.fire("register")
+        bench.tell(M1, registered())
+
+    answers = bench.tell(M1, AcknowledgeUpdate(F, status.task_id, status.update_id))
+
+    reports = [answer for answer in answers if isinstance(answer, RecalledTasks)]
+    told = [task.history[-1][3] for report in reports for task in report.tasks]
+    was_shortened = has_registered_again and len(status.message) > BRIEF_TEXT
+    assert told == ([status.message] if was_shortened else [])
 
 
 def test_a_removed_framework_ends_silently(bench: Bench) -> None:

@@ -13,7 +13,7 @@ from mesos_actor.actors.composition import timer
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
-from mesos_actor.actors.task_history import Change
+from mesos_actor.actors.task_history import BRIEF_TEXT, Change, complete
 from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.messages.agents import RecalledTasks, RecallTasks, RegisterAgent
 from mesos_actor.protocol.messages.values import TaskReport
@@ -97,12 +97,13 @@ def _enter(
     if not reports:
         return
     everyone = (*ring, *filter(None, (framework.tasks.get(report.task_id) for report in reports)))
-    known = {(task.task_id, task.container_id) for task in everyone}
+    known = {(task.task_id, task.container_id): task for task in everyone}
     # Only ended tasks: a staging task without a container is a new launch that reuses the id.
     unheard = {task.task_id: task for task in ring if not task.container_id and task.agent_id == agent.agent_id}
     entries = []
     for report in reports:
-        if (report.task_id, report.container_id) in known:
+        if (heard := known.get((report.task_id, report.container_id))) is not None:
+            _complete_end(cluster, heard, report)
             continue
         if (silent := unheard.pop(report.task_id, None)) is not None:
             silent.container_id = report.container_id  # the task was removed before its first update
@@ -129,6 +130,13 @@ def _enter(
     for task in entries:
         if task in kept:
             cluster.changes.note(task)
+
+
+def _complete_end(cluster: ClusterState, task: TaskEntry, report: TaskReport) -> None:
+    """Give a known task the whole message of its end, if a registration has brought only the beginning."""
+    _, state, reason, message = report.history[-1]
+    if len(message) > BRIEF_TEXT and complete(task.history, state, reason, message):
+        cluster.changes.note(task)
 
 
 class History(TermPart):

@@ -124,6 +124,22 @@ def test_how_a_task_ended_is_known_as_soon_as_its_agent_is_back_and_is_told_once
     assert told == [("STAGING", ""), ("RUNNING", ""), ("FAILED", LONG)]
 
 
+def test_an_agents_report_completes_an_end_whose_update_this_leader_never_got() -> None:
+    """The framework has the update from an earlier leader, and acknowledges it to this one."""
+    world = World()
+    framework, agent_id = world.run()
+    world.start()
+    world.framework(framework_id=framework)
+    history = ((world.now_us - 4, "STAGING", "", ""), (world.now_us - 2, "FAILED", "", LONG))
+    task = report(framework, state=TaskState.FAILED, update_id=UpdateId("t.c:1"), history=history)
+    world.agent(agent_id=agent_id, tasks=[replace(task, history=brief(history))])
+
+    world.deliver("tcp://a:1/agent", RecalledTasks(agent_id, (task,), unasked=True, number=1))
+
+    (row,) = world.ask("tasks", task_id="t")
+    assert row["message"] == LONG
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("state", [TaskState.RUNNING, TaskState.FAILED])
 @pytest.mark.parametrize("has_new_leader", [False, True])

@@ -106,11 +106,19 @@ def _check_limit(facts: Facts, role: str, user: str | None = None) -> Iterator[B
         quotas = [quota for quota in facts.quotas(from_s, time_s) if quota.role == role]
         limits = [quota.limits if user is None else quota.user_limits for quota in quotas]
         for name in process.amounts:
+            if user is None and _exemption_from_limit(process, role, name):
+                continue
             if all(held[name] > limit.get(name, NEVER) for limit in limits):
                 who = f"role {role}" if user is None else f"user {user} of role {role}"
                 text = f"{who} ran {held[name] / 1_000:g} {name}, which is above its limit"
                 yield Breach(Promise.LIMITS_HOLD, time_s, text)
                 return
+
+
+def _exemption_from_limit(process: Process, role: str, name: str) -> Exemption | None:
+    """Return why the process may take its resource `name` although `role` is above its limit, if it may."""
+    reserved = sum(amounts.get(name, 0) for owner, amounts in process.reserved.items() if is_within(owner, role))
+    return Exemption.KEEPS_RESERVATIONS if reserved == process.amounts[name] else None
 
 
 def _shapes_of(facts: Facts, job: JobTrace, process: Process) -> list[TaskNeeds]:

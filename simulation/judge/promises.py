@@ -109,6 +109,9 @@ class Exemption(enum.Enum):
     NEWER_THAN_BACKUP = "operate/recovery.md", "keeps its running tasks, but starts no other tasks"
     LOST_TOO_OFTEN = "work/batches.md", "unless three different hosts were lost under it"
 
+    # Why a process may start above its role's limit.
+    KEEPS_RESERVATIONS = "operate/quotas.md", "Tasks still start in the role's own reservations"
+
     # Why a process may be killed.
     CANCELLED = "work/batches.md", "mesos-actor cancel count"
     OPERATOR = "work/batches.md", "an operator's `kill`"

@@ -74,6 +74,8 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     command: tuple[str, ...]
     amounts: Amounts
     """What it holds of its host, without revocable resources."""
+    reserved: Mapping[str, Amounts] = {}
+    """A role -> the part of `amounts` that is reserved for that role."""
     ports: tuple[int, ...] = ()
     volumes: Mapping[str, str] = {}
     """`ROLE/ID` of each of its persistent volumes -> a name that only this directory has in the whole cluster."""

@@ -205,13 +205,15 @@ class Ledger:
         task_id = launch.env.get(environment.TASK_ID, "")
         directories = (volume.directory for volume in launch.volumes if volume.directory.role != CHECKPOINTS)
         found = agent.checkpoints.found.get(launch.container_id, {})
+        held = launch.resources - launch.resources.revocable()
         process = Process(
             job_id=launch.framework_id,
             task_id=task_id,
             index=_index_of(launch),
             host=agent.name,
             command=launch.command.argv,
-            amounts=(launch.resources - launch.resources.revocable()).scalars(),
+            amounts=held.scalars(),
+            reserved={role: held.reserved(role).scalars() for role in sorted(held.reserved().roles())},
             ports=tuple(ports_of(launch.resources)),
             volumes={f"{directory.role}/{directory.volume_id}": directory.version for directory in directories},
             inherited={writer: (until_us - START_US) / SECOND_US for writer, until_us in found.items()},

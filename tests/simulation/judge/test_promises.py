@@ -400,6 +400,24 @@ def test_the_ledger_says_who_ended_each_process() -> None:
     assert ends[4][1] == 40
 
 
+def test_above_a_lowered_limit_a_role_starts_tasks_only_in_its_own_reservation() -> None:
+    sim = hosts("cpus:5")
+    early = [batch(5, "brief", 20, role="lab/a"), batch(10, "long", 1_000, role="lab/a", instances=2)]
+    limit = workload.SetQuota(15 * SECOND_US, "lab/a", limit_cpus=2)
+    late = batch(70, "late", 1_000, role="lab/a", instances=2)
+    sim.play([workload.ReserveResources(SECOND_US, 0, "lab/a"), *early, limit, late])
+    sim.run(100)
+    record = sim.read_record()
+
+    (started,) = of(record, "late")
+    assert started.reserved == {"lab/a": {"cpus": 1_000}}
+    assert judge(record) == []
+
+    for not_its_own in ({}, {"lab": {"cpus": 1_000}}, {"lab/a": {"cpus": 500}}, {"lab/a": {"mem": 32_000}}):
+        started.reserved = not_its_own
+        assert [breach.promise for breach in judge(record)] == [Promise.LIMITS_HOLD]
+
+
 # -- the judge's independence, and its page
 
 

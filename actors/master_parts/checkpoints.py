@@ -55,6 +55,8 @@ PATIENCE_US = 20 * SECOND_US
 """How long a launch holds its resources while a host that it needs is silent. It then goes back to the queue."""
 RETRY_US = 60 * SECOND_US
 """The delay before a host that could not take a drained host's checkpoint part is asked again."""
+ENDED_JOB_WAIT_US = 600 * SECOND_US
+"""How long an empty ephemeral host waits for a permanent host to take the checkpoint of a job that has ended."""
 MAX_COPIES_PER_AGENT = 4
 """The most copies of checkpoint parts that one agent sends or receives at a time."""
 FIRST_RELEASE = Release(0, 7)
@@ -440,13 +442,13 @@ class Checkpoints(TermPart):
         part = holding.part
         if copy is None:
             target = self._choose_target(part)
+            if target is None and self._may_be_dropped(ctx, holding):
+                return ""
             if target is None:
                 errors = (error for (key, _), (_, error) in self._refusals.items() if key == part.key)
                 why = next(errors, "no other host can take it")
                 job = id_number(part.writer.framework_id)
-                return (
-                    f"job {job}, namely the checkpoint of {part.writer.task_id}: {why}" if self._is_needed(part) else ""
-                )
+                return f"job {job}, namely the checkpoint of {part.writer.task_id}: {why}"
             copy = _Copy(holding, target)
 
         self._advance_copy(ctx, copy)
@@ -461,6 +463,18 @@ class Checkpoints(TermPart):
         else:
             self._evacuations[_directory_of(holding)] = copy
         return None
+
+    def _may_be_dropped(self, ctx: Context, holding: Holding) -> bool:
+        """Whether a part that no host can take now may go with its host, without an operator's consent.
+
+        A rerun can still want an ended job's part. But an ephemeral host costs money, and so waits only for a while.
+        """
+        source = self.cluster.agents[holding.agent_id]
+        if self._is_needed(holding.part) or not source.info.ephemeral:
+            return False
+        if all(agent.info.ephemeral for agent in self.cluster.agents.values()):
+            return True
+        return source.emptied_us > 0 and ctx.now_us > source.emptied_us + ENDED_JOB_WAIT_US
 
     def _choose_target(self, part: HeldPart) -> AgentId | None:
         """Choose the agent that takes a drained host's checkpoint part. Lasting hosts come first. Ephemeral ones take

@@ -13,6 +13,7 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.checkpoints import ROLE
 from mesos_actor.protocol.messages.checkpoints import key_of as line_key
 from mesos_actor.protocol.messages.clients import MarkAgentGone
+from mesos_actor.protocol.messages.hosts import CordonAgent
 from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport
 from mesos_actor.protocol.messages.records import USER_KEY
 from mesos_actor.protocol.messages.scheduler import OperationResult
@@ -20,8 +21,8 @@ from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.judge.record import Process
 from mesos_actor.simulation.world.agent_ports import FakeTransfers
 from mesos_actor.testing import SimCluster, cluster
-from tests.features.jobs.job_cluster import ask, cancel, instruct, outcome, rows, submit
-from tests.simulation.cluster.drain_scene import drain, fail_over, load
+from tests.features.jobs.job_cluster import ask, cancel, data_of, instruct, outcome, rows, submit
+from tests.simulation.cluster.drain_scene import drain, fail_over, load, uncordon
 
 pytestmark = pytest.mark.slow
 
@@ -38,6 +39,22 @@ def train(hosts: int = 2, **keys: Any) -> tuple[SimCluster, FrameworkId]:
     sim.until(lambda: sum(load(sim)) == keys.get("instances", 1))
     sim.run(5)
     return sim, job
+
+
+def cancelled_training(*, is_ephemeral: bool) -> tuple[SimCluster, SimAgent, SimAgent]:
+    """Return a cluster, its host with the checkpoint of a cancelled job, and a second, permanent host."""
+    sim = cluster(0)
+    leaving = sim.add_agent("cpus:4;mem:1024", settings={"ephemeral": is_ephemeral})
+    job = submit(sim, "batch", spec())
+    await_start(sim, 1)
+    staying = sim.add_agent("cpus:4;mem:1024")
+    cancel(sim, job)
+    sim.run(5)
+    return sim, leaving, staying
+
+
+def cordon(sim: SimCluster, agent: SimAgent) -> None:
+    data_of(ask(sim, CordonAgent(OperationId("cordon"), agent.agent_id), "cluster"))
 
 
 def first_host(sim: SimCluster) -> SimAgent:
@@ -241,8 +258,50 @@ def test_the_checkpoint_of_a_cancelled_job_leaves_a_removed_host_by_one_copy(
     assert folders(other_host(sim)) == first_copy
 
 
-def test_the_only_host_is_drained_but_not_removed() -> None:
-    sim, _ = train(hosts=1)
+@pytest.mark.parametrize("is_ephemeral", [False, True], ids=["permanent", "ephemeral"])
+@pytest.mark.parametrize("obstacle", ["restarts during the copy", "is cordoned"])
+def test_the_checkpoint_of_a_cancelled_job_waits_for_a_host_that_cannot_take_it_just_now(
+    monkeypatch: pytest.MonkeyPatch, obstacle: str, is_ephemeral: bool
+) -> None:
+    monkeypatch.setattr(FakeTransfers, "COPY_US", 30_000_000)
+    sim, leaving, staying = cancelled_training(is_ephemeral=is_ephemeral)
+    agent_id = leaving.agent_id
+
+    if obstacle == "is cordoned":
+        cordon(sim, staying)
+    drain(sim, 0, mark_gone=True)
+    if obstacle == "is cordoned":
+        sim.run(200)
+        uncordon(sim, 1)
+    else:
+        sim.until(lambda: bool(folders(staying)))
+        sim.faults.crash(staying.name, at_s=sim.now_s + 5, restart_after_s=2)
+    sim.until(lambda: agent_id not in sim.leader.cluster.agents, 400)
+    sim.run(20)
+
+    assert len(folders(staying)) == 1
+
+
+@pytest.mark.parametrize("is_ephemeral", [False, True], ids=["permanent", "ephemeral"])
+def test_only_an_ephemeral_host_gives_up_the_checkpoint_of_a_cancelled_job(is_ephemeral: bool) -> None:
+    sim, leaving, staying = cancelled_training(is_ephemeral=is_ephemeral)
+    agent_id = leaving.agent_id
+    cordon(sim, staying)
+
+    drain(sim, 0, mark_gone=True)
+    sim.run(590)
+    assert agent_id in sim.leader.cluster.agents
+    sim.run(60)
+
+    assert (agent_id not in sim.leader.cluster.agents) == is_ephemeral
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_the_only_host_is_drained_but_not_removed(is_cancelled: bool) -> None:
+    sim, job = train(hosts=1)
+    if is_cancelled:
+        cancel(sim, job)
+        sim.run(5)
 
     drain_first_host(sim, mark_gone=True)
     sim.run(120)

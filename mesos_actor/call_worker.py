@@ -2,10 +2,17 @@
 module: clients of other releases use its name in the commands that agents run.
 """
 
+from pathlib import Path
+
+from mesos_actor.features.calls.shell.begun_file import create_begun_file
 from mesos_actor.features.calls.shell.bootstrap import enter
 
 if __name__ == "__main__":
     enter("mesos_actor.call_worker")
+
+    # The import below fails if an upgrade replaces the files meanwhile. The submitter then gives the calls to a new
+    # worker, but only if it can see that none has begun.
+    create_begun_file(Path.cwd(), slots=0)
 
     # Only now, because `enter` may execute another interpreter.
     from mesos_actor.features.calls.shell.worker import main

@@ -25,6 +25,7 @@ import msgspec
 from mesos_actor.actors.framework_parts.absence import leaving_text
 from mesos_actor.features.calls.environment import surroundings_of
 from mesos_actor.features.calls.lane import MAX_FRAME_BYTES
+from mesos_actor.features.calls.shell.begun_file import BEGUN
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.environments import describe_environment, working_directory
 from mesos_actor.features.calls.shell.framework import CallableFramework
@@ -38,7 +39,7 @@ from mesos_actor.features.calls.shell.pickling import (
     put,
 )
 from mesos_actor.features.calls.shell.results import RemoteError, RemoteTraceback, WorkerLost
-from mesos_actor.features.calls.shell.wire import BEGUN, RESULTS, WorkerSettings
+from mesos_actor.features.calls.shell.wire import RESULTS, WorkerSettings
 from mesos_actor.features.calls.values import SEED_BYTES, Keeping
 from mesos_actor.features.job_client.shell.programs import TIMEOUT_S, ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog

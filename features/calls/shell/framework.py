@@ -24,6 +24,7 @@ from mesos_actor.features.calls.environment import BUILDING, image_hint
 from mesos_actor.features.calls.lane import MAX_WINDOW_CALLS, Reply
 from mesos_actor.features.calls.peers import Dialer, Unfetched
 from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.begun_file import BEGUN, begun_line
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.kept import Dropped, KeptValues
 from mesos_actor.features.calls.shell.lane_tasks import LaneTasks
@@ -43,7 +44,7 @@ from mesos_actor.features.calls.shell.state import (
     why_lost,
 )
 from mesos_actor.features.calls.shell.waits import BACKLOG, POOLS, WAITS, CallWaits
-from mesos_actor.features.calls.shell.wire import FileNote, LaneAddress, begun_line
+from mesos_actor.features.calls.shell.wire import FileNote, LaneAddress
 from mesos_actor.features.calls.shell.workers import TICK_S, Links, Received, Workers
 from mesos_actor.features.calls.values import Parcel, Poll, Question
 from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion
@@ -693,7 +694,7 @@ class CallableFramework(BuiltInFramework):
             self._settle_lost_call(status.task_id, begun=True)
             return
         self.lost_calls[status.task_id] = lost._replace(attempts=0 if self.is_away else lost.attempts + 1)
-        self.read_file(status, wire.BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")
+        self.read_file(status, BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")
         self.set_timer(f"{LOST_CALL_TIMER}{status.task_id}", PATIENCE_S)
 
     def _on_begun(self, file: FileData) -> None:

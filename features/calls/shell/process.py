@@ -27,6 +27,7 @@ import msgspec
 
 from mesos_actor.features.calls.lane import STARTED, Payload, entry_end
 from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES, begun_line
 from mesos_actor.features.calls.shell.bootstrap import add_user_folders
 from mesos_actor.features.calls.shell.handles import UNFINISHED
 from mesos_actor.features.calls.shell.initializer import Initialized
@@ -36,7 +37,6 @@ from mesos_actor.features.calls.shell.unpickling import map_part, unpickle
 from mesos_actor.features.calls.shell.wire import (
     CallData,
     WorkerSettings,
-    begun_line,
     channel_name,
     framed,
     read_framed,
@@ -110,13 +110,13 @@ def serve(connection: Connection) -> None:
     add_user_folders(sandbox)
     with contextlib.suppress(OSError):  # the worker tells the submitter
         os.chdir(setup.settings.cwd)
-    begun = os.open(sandbox / wire.BEGUN, os.O_WRONLY)
+    begun = os.open(sandbox / BEGUN, os.O_WRONLY)
     os.register_at_fork(after_in_child=connection.close)
     local = _LocalServer(f"{setup.sandbox}/{wire.RESULTS}/", setup.settings)
     os.register_at_fork(after_in_child=local.close)  # a child's copy would hide that a call was never read
     own_pid = os.getpid()
     for task_id, data in _calls(connection):
-        os.pwrite(begun, begun_line(task_id), setup.slot * wire.BEGUN_LINE_BYTES)
+        os.pwrite(begun, begun_line(task_id), setup.slot * BEGUN_LINE_BYTES)
         if _CALLS.decode(data).is_lane_task:
             _serve_lane_task(task_id, setup, local, *(_descriptor(connection) for _ in range(3)))
             result = wire.RELEASED

@@ -64,11 +64,6 @@ NO_CWD = b"~"
 RELEASED = b"L"
 """The result of a lane task whose process lives on."""
 
-BEGUN = "begun"
-"""The file in a worker's sandbox that names, in a line for each slot, the call that began last. The last line is
-the boot id of the host."""
-BEGUN_LINE_BYTES = 64
-"""The length of one slot's line in the BEGUN file."""
 RESULTS = "results"
 """Directory of large results and of the lane tasks' journals and sockets in the sandbox."""
 VALUES = ".values"
@@ -166,11 +161,6 @@ class FileNote(msgspec.Struct, frozen=True):
 
     path: str
     size_bytes: int
-
-
-def begun_line(task_id: str) -> bytes:
-    """Return one slot's line in the `BEGUN` file. Call ids are much shorter than the line."""
-    return task_id.encode()[: BEGUN_LINE_BYTES - 1].ljust(BEGUN_LINE_BYTES - 1) + b"\n"
 
 
 def result_name(task_id: str, number: int) -> str:

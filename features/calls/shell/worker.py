@@ -39,6 +39,7 @@ from mesos_actor.features.calls.lane import (
 )
 from mesos_actor.features.calls.peers import PeerFrame, Peers, Unfetched
 from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES, begun_line, create_begun_file
 from mesos_actor.features.calls.shell.bootstrap import problems
 from mesos_actor.features.calls.shell.output import OutputTail
 from mesos_actor.features.calls.shell.process import Setup
@@ -49,7 +50,6 @@ from mesos_actor.features.calls.shell.wire import (
     CallData,
     LaneAddress,
     WorkerSettings,
-    begun_line,
     channel_name,
     framed,
 )
@@ -273,10 +273,7 @@ class LaneTaskReady(NamedTuple):
 def prepare(sandbox: Path, slots: int = 1) -> None:
     """Create the files and directories that call processes use."""
     (sandbox / wire.RESULTS).mkdir(exist_ok=True)
-    (sandbox / wire.BEGUN).touch()
-    with (sandbox / wire.BEGUN).open("r+b") as lines:
-        lines.seek(slots * wire.BEGUN_LINE_BYTES)
-        lines.write(begun_line(boot_id()))
+    create_begun_file(sandbox, slots)
 
 
 def _send_descriptor(connection: Connection, descriptor: int) -> None:
@@ -290,7 +287,7 @@ class CallProcess:
     if the process cannot be started."""
 
     def __init__(self, sandbox: Path, slot: int, settings: WorkerSettings, modules: Path | None) -> None:
-        self._begun = sandbox / wire.BEGUN
+        self._begun = sandbox / BEGUN
         self._slot = slot
         self._reaping = threading.RLock()
         self._connection, theirs = multiprocessing.Pipe()
@@ -347,8 +344,8 @@ class CallProcess:
 
     def _has_begun(self, task_id: TaskId) -> bool:
         with self._begun.open("rb") as lines:
-            lines.seek(self._slot * wire.BEGUN_LINE_BYTES)
-            return lines.read(wire.BEGUN_LINE_BYTES) == begun_line(task_id)
+            lines.seek(self._slot * BEGUN_LINE_BYTES)
+            return lines.read(BEGUN_LINE_BYTES) == begun_line(task_id)
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the process and to what it has started."""

@@ -31,6 +31,7 @@ from mesos_actor.features.calls.lane import (
 )
 from mesos_actor.features.calls.peers import PeerFrame, Peers, Unfetched
 from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls.shell.begun_file import BEGUN, begun_line
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.framework import CallableFramework, Cancelled, Closing, Submitted, Terminate
 from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
@@ -308,7 +309,7 @@ class SimWorker(Executor):
         self.host = sim.executors.hosts[container_id]
         self.agent = next(agent for agent in sim.agents if self.host.name.startswith(f"{agent.name}-"))
         self.files = self.agent.survivors.files.setdefault((self.framework_id, container_id), {})
-        self.files[wire.BEGUN] = self.agent.survivors.boot_id.encode()
+        self.files[BEGUN] = self.agent.survivors.boot_id.encode()
         self.submitter.workers[self.executor_id] = self
         boot_id = self.agent.survivors.boot_id
         self.address = wire.LaneAddress("tcp://worker:1", self.executor_id, boot_id, reader_secret="none")
@@ -328,7 +329,7 @@ class SimWorker(Executor):
             self._begin(task.task_id, call)
 
     def _begin(self, task_id: str, call: wire.CallData) -> None:
-        self.files[wire.BEGUN] += wire.begun_line(task_id)
+        self.files[BEGUN] += begun_line(task_id)
         result, took_us = self.submitter.start(call.arguments, is_recomputed=task_id.startswith("call--"))
         inputs = self.values.read_inputs(call)
         if call.keeping is not None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import tempfile
 import time
 from concurrent.futures.process import BrokenProcessPool
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -67,6 +69,20 @@ def test_a_failed_initializer_breaks_the_executor(shared: Cluster) -> None:
             pool.submit(abs, 1)
     own = pool._calls.framework.framework_id
     until(lambda: shared.framework(own)["state"] == "removed", "its framework has ended", PATIENCE_S)
+
+
+@pytest.mark.parametrize("ending", ["raise ImportError('of another release')", "os._exit(1)"])
+def test_a_call_needs_no_retry_if_its_worker_ends_while_it_imports(shared: Cluster, ending: str) -> None:
+    """A worker ends like this if an upgrade replaces the installation just then."""
+    path = Path(tempfile.mkdtemp(dir=shared.directory))
+    path.chmod(0o777)
+    broken_once = path / "zmq.py"
+    broken_once.write_text(f"import os\nos.remove(__file__)\n{ending}\n")
+
+    with executor(shared, env={"PYTHONPATH": str(path)}, retries=0) as pool:
+        assert pool.submit(abs, -1).result(PATIENCE_S) == 1
+
+    assert not broken_once.exists()
 
 
 @pytest.mark.parametrize("rack", [1, 2])

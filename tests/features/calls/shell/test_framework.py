@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import CancelTimer, Send, SetTimer, Stop
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.features.calls.shell import framework as callable_framework
+from mesos_actor.features.calls.shell.begun_file import BEGUN, begun_line
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.framework import (
     MAX_STARTS,
@@ -26,7 +27,6 @@ from mesos_actor.features.calls.shell.module_store import MAX_ATTEMPTS, RENEW_S,
 from mesos_actor.features.calls.shell.pickling import put
 from mesos_actor.features.calls.shell.reads import MAX_READS
 from mesos_actor.features.calls.shell.wire import (
-    BEGUN,
     ENDED,
     FILE,
     FORGET,
@@ -36,7 +36,6 @@ from mesos_actor.features.calls.shell.wire import (
     CallData,
     FileNote,
     LaneAddress,
-    begun_line,
 )
 from mesos_actor.features.calls.values import (
     INLINE_BYTES,

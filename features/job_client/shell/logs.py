@@ -20,11 +20,11 @@ from mesos_actor.features.jobs.shell.tasks import (
     tasks_of,
 )
 from mesos_actor.features.jobs.summary import has_ended, instance_of, kind_of
-from mesos_actor.protocol.errors import MesosActorError, Unavailable
+from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.resources.text import printable_text
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.runtime.agent_client import SandboxClient, not_started_text
+from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.runtime.agent_client import SandboxClient, not_started_text, read_task
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.fan_out import await_turn
 from mesos_actor.runtime.progress import tell
@@ -221,6 +221,9 @@ class LogReader:
                     piece = b"".join(prefix + line + b"\n" for line in lines)
                 self._write(path, piece)
         except MesosActorError as error:
+            lacks_stream = isinstance(error, NotFound) and path in ("stdout", "stderr")
+            if lacks_stream and await self._was_killed_before_start(task):
+                return  # it has written nothing, so nothing is missing
             await await_turn()
             if not prefix and not follow:
                 raise
@@ -231,6 +234,12 @@ class LogReader:
             self._postpone(_UnreadFile(task, path, tail))
         if rest:
             self._write(path, prefix + rest + b"\n")
+
+    async def _was_killed_before_start(self, task: TaskRow) -> bool:
+        ended = task
+        if task["state"] not in TERMINAL:
+            ended = await read_task(self._client, task["task_id"], task["framework_id"]) or task
+        return ended["reason"] == Reason.TASK_KILLED_DURING_LAUNCH
 
     def _postpone(self, file: _UnreadFile) -> None:
         if len(self._unread) < MAX_REMEMBERED_FILES:

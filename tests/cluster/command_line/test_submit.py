@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.cluster.real_cluster import Cluster, gate, until
+from tests.cluster.real_cluster import LIMIT_S, Cluster, gate, until
 
 
 def test_a_batch_whose_task_fails_as_often_as_it_may_fails_wait(shared: Cluster, tmp_path: Path) -> None:
@@ -155,3 +156,19 @@ def test_a_credential_submits_a_successor_and_invites_nobody(shared: Cluster) ->
     assert "'job:cluster' has neither" in result.err
     assert shared.cli("wait", result.out.strip()).status == 0
     until(lambda: all(row["source"] != "job" for row in shared.rows("keys")), "the key has ended with its job")
+
+
+def test_a_task_that_is_killed_before_its_start_has_an_empty_log(shared: Cluster) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(LIMIT_S)
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}/data"
+        framework_id = shared.batch("unstarted", shell="echo ran", group="unstarted", uris=[url])
+        with silent.accept()[0]:
+            following = shared.spawn_cli("logs", "--follow", framework_id)
+            shared.ok("kill", "--for-good", "unstarted.0", "--job", framework_id)
+            shared.until_task("unstarted.0", "KILLED")
+
+    assert following.ended(LIMIT_S).status == 0, following.tail()
+    for options in ([], ["--follow"], ["--tail", "3"]):
+        ended = shared.cli("logs", *options, framework_id)
+        assert (ended.status, ended.out, ended.err) == (0, "", "")

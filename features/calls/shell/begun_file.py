@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from mesos_actor.isolation.launcher.process_tree import boot_id
-
 BEGUN = "begun"
 """The file in a worker's sandbox that names, in a line for each slot, the call that began last. The last line is
 the boot id of the host."""
@@ -23,6 +21,8 @@ def begun_line(task_id: str) -> bytes:
 
 def create_begun_file(sandbox: Path, slots: int) -> None:
     """Create the `BEGUN` file, or extend it to `slots` lines before the boot id. Raises OSError."""
+    from mesos_actor.isolation.launcher.process_tree import boot_id  # only Linux has it, and submitters run elsewhere
+
     (sandbox / BEGUN).touch()
     with (sandbox / BEGUN).open("r+b") as lines:
         lines.seek(slots * BEGUN_LINE_BYTES)

@@ -171,4 +171,5 @@ def test_a_task_that_is_killed_before_its_start_has_an_empty_log(shared: Cluster
     assert following.ended(LIMIT_S).status == 0, following.tail()
     for options in ([], ["--follow"], ["--tail", "3"]):
         ended = shared.cli("logs", *options, framework_id)
-        assert (ended.status, ended.out, ended.err) == (0, "", "")
+        assert ended.status == 0, ended
+        assert ended.out == ended.err == ""

@@ -21,6 +21,7 @@ from mesos_actor.features.jobs.shell.tasks import (
 )
 from mesos_actor.features.jobs.summary import has_ended, instance_of, kind_of
 from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.messages.containers import STREAMS
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.resources.text import printable_text
 from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
@@ -221,7 +222,7 @@ class LogReader:
                     piece = b"".join(prefix + line + b"\n" for line in lines)
                 self._write(path, piece)
         except MesosActorError as error:
-            lacks_stream = isinstance(error, NotFound) and path in ("stdout", "stderr")
+            lacks_stream = isinstance(error, NotFound) and path in STREAMS
             if lacks_stream and await self._was_killed_before_start(task):
                 return  # it has written nothing, so nothing is missing
             await await_turn()

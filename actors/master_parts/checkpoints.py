@@ -17,7 +17,7 @@ import msgspec
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View
-from mesos_actor.actors.master_parts.problems.checkpoints import lacks_host_for_checkpoints
+from mesos_actor.actors.master_parts.problems.checkpoints import known_hosts, lacks_host_for_checkpoints
 from mesos_actor.actors.master_parts.state.checkpoint_rules import (
     Holding,
     choose_sources,
@@ -472,7 +472,7 @@ class Checkpoints(TermPart):
         source = self.cluster.agents[holding.agent_id]
         if self._is_needed(holding.part) or not source.info.ephemeral:
             return False
-        if all(agent.info.ephemeral for agent in self.cluster.agents.values()):
+        if all(host.ephemeral for host in known_hosts(self.cluster)):
             return True
         return source.emptied_us > 0 and ctx.now_us > source.emptied_us + ENDED_JOB_WAIT_US
 

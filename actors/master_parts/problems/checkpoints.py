@@ -7,13 +7,19 @@ from collections.abc import Iterator
 from mesos_actor.actors.master_parts.inspection.queries import View
 from mesos_actor.actors.master_parts.problems.obstacles import start_agent_command
 from mesos_actor.actors.master_parts.problems.problem import Problem, named
+from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+from mesos_actor.protocol.messages.values.offers import AgentInfo
+
+
+def known_hosts(cluster: ClusterState) -> list[AgentInfo]:
+    """Return the hosts that are present, or that are away and may return."""
+    away = (record for record in cluster.inactive_agents.values() if record.state != "gone")
+    return [agent.info for agent in cluster.agents.values()] + [record.info for record in away]
 
 
 def lacks_host_for_checkpoints(view: View) -> bool:
     """Whether some present or possible host has an end time, and no host is sure to outlast it."""
-    cluster = view.cluster
-    away = (record for record in cluster.inactive_agents.values() if record.state != "gone")
-    hosts = [agent.info for agent in cluster.agents.values()] + [record.info for record in away]
+    hosts = known_hosts(view.cluster)
     has_end = any(host.ends_us for host in hosts) or any(pool.has_end for pool in view.possible_hosts())
     return has_end and all(host.ephemeral for host in hosts)
 

@@ -259,7 +259,7 @@ def test_the_checkpoint_of_a_cancelled_job_leaves_a_removed_host_by_one_copy(
 
 
 @pytest.mark.parametrize("is_ephemeral", [False, True], ids=["permanent", "ephemeral"])
-@pytest.mark.parametrize("obstacle", ["restarts during the copy", "is cordoned"])
+@pytest.mark.parametrize("obstacle", ["restarts during the copy", "is cordoned", "is unreachable"])
 def test_the_checkpoint_of_a_cancelled_job_waits_for_a_host_that_cannot_take_it_just_now(
     monkeypatch: pytest.MonkeyPatch, obstacle: str, is_ephemeral: bool
 ) -> None:
@@ -269,11 +269,14 @@ def test_the_checkpoint_of_a_cancelled_job_waits_for_a_host_that_cannot_take_it_
 
     if obstacle == "is cordoned":
         cordon(sim, staying)
+    elif obstacle == "is unreachable":
+        sim.faults.isolate(staying.name, at_s=sim.now_s, for_s=200)
+        sim.until(lambda: staying.agent_id not in sim.leader.cluster.agents, 100)
     drain(sim, 0, mark_gone=True)
     if obstacle == "is cordoned":
         sim.run(200)
         uncordon(sim, 1)
-    else:
+    elif obstacle == "restarts during the copy":
         sim.until(lambda: bool(folders(staying)))
         sim.faults.crash(staying.name, at_s=sim.now_s + 5, restart_after_s=2)
     sim.until(lambda: agent_id not in sim.leader.cluster.agents, 400)

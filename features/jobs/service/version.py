@@ -53,7 +53,8 @@ class Version:
         #: What a demand says of one instance: its scalars and fixed ports.
         self.shape = self.resources + port_resources(spec.fixed_ports())
         self.constraints = spec.parsed_constraints(where)
-        if spec.every_host:
+        # An instance with a volume can run nowhere else, so no other may take its fixed ports while it is down.
+        if spec.every_host or (spec.volumes and spec.fixed_ports()):
             self.constraints += (ONE_PER_AGENT,)
 
         self.limits = spec.task_limits(where)

@@ -227,3 +227,13 @@ def test_a_port_keeps_its_number_when_its_former_name_returns() -> None:
     scene.change(ports=["client", "raft", "peer"])
 
     assert scene.members("db")[0][1] == {"client": 102, "raft": 103, "peer": 100}
+
+
+def test_no_other_instance_gets_the_fixed_port_of_a_member_that_keeps_failing() -> None:
+    """Such a member gives its capacity up after ten minutes. The fifth instance has no host of its own."""
+    scene = StoreScene(instances=5, ports={"peer": 110}, constraints=[], command=["false"])
+    scene.sim.run(900)
+
+    started = {process.index for process in scene.sim.ledger() if process.task_id.startswith("db")}
+    assert len(started) == 4
+    assert "agent:UNIQUE" in scene.problems()

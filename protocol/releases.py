@@ -26,6 +26,7 @@ ADDITIONS: frozenset[str] = frozenset(
         "Demand.absent_peers",
         "ExpectedPart",
         "HeldPart",
+        "StreamRecord.killed_by",
         "StreamRecord.was_warned",
         "TaskHistory.checkpoint_from",
         "TaskSpec.checkpoint",

@@ -33,7 +33,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.task_history import Change, note
 from mesos_actor.actors.wall_clock import MIN_STEP_US
 from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
+from mesos_actor.protocol.ids import ContainerId, FrameworkId, Principal, TaskId, UpdateId
 from mesos_actor.protocol.messages.records import CheckState, StreamRecord, stream_key
 from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import Status, TaskReport
@@ -108,6 +108,7 @@ class Stream(msgspec.Struct, eq=False):
     gpu_time_ms: int | None = None
     is_idle: bool = False
     was_warned: bool = False
+    killed_by: Principal = Principal("")
     clock_origin_us: int = 0
     """The `WallClock.origin_us` to which the stream's times refer, as in StreamRecord."""
 
@@ -193,6 +194,7 @@ class UpdateStreams:
         stream.gpu_time_ms = record.gpu_time_ms
         stream.is_idle = record.is_idle
         stream.was_warned = record.was_warned
+        stream.killed_by = record.killed_by
         stream.clock_origin_us = record.clock_origin_us
         return stream
 
@@ -279,6 +281,7 @@ class UpdateStreams:
             stream.gpu_time_ms,
             stream.is_idle,
             stream.was_warned,
+            stream.killed_by,
         )
 
     def acknowledge(self, stream: Stream, update_id: UpdateId, now_us: int) -> list[Update] | None:

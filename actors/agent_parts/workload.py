@@ -292,6 +292,7 @@ class TaskRun(msgspec.Struct, eq=False):
 
     def __post_init__(self) -> None:
         self.owes_delay = self.task.shutdown_delay_ms > 0
+        self.killed_by = self.stream.killed_by
 
     @property
     def record_key(self) -> str:

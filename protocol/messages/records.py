@@ -1,6 +1,16 @@
 """Records that agents, frameworks and executors persist locally. The registry's are in `messages/registry.py`."""
 
-from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
+from mesos_actor.protocol.ids import (
+    AgentId,
+    ClusterId,
+    ContainerId,
+    FrameworkId,
+    OperationId,
+    Principal,
+    Role,
+    TaskId,
+    Term,
+)
 from mesos_actor.protocol.messages.base import Record, Value
 from mesos_actor.protocol.messages.history import LaunchOrigin
 from mesos_actor.protocol.messages.values import (
@@ -228,3 +238,5 @@ class StreamRecord(Record, frozen=True):
     """The task is being killed for its idle limit."""
     was_warned: bool = False
     """The task has got the warning of its time limit."""
+    killed_by: Principal = Principal("")
+    """The principal whose request led to KILLING; empty for the task's own framework."""

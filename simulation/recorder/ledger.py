@@ -65,6 +65,7 @@ class Ledger:
         #: The leader's own kills that have not reached their agents. A scheduler's kills are never confirmed.
         self._kills_in_flight: dict[tuple[str, str], _Kill] = {}
         sim.world.listen(KillTaken, self._note_kill_taken)
+        sim.world.listen(Update, self._note_kill_reported)
         sim.world.listen(Update, self._note_unreachable)
 
         #: The containers in which a session was opened.
@@ -136,6 +137,13 @@ class Ledger:
         assert isinstance(message, KillTaken)
         key = (message.framework_id, message.task_id)
         if key in self._kills_in_flight:
+            self._kills.setdefault(key, self._kills_in_flight.pop(key))
+
+    def _note_kill_reported(self, host: str, message: Message) -> None:
+        """An agent that dies between storing a kill and confirming it names the killer only in the task's end."""
+        assert isinstance(message, Update)
+        key = (message.framework_id, message.status.task_id)
+        if message.status.killed_by and not self._sim.is_master(host) and key in self._kills_in_flight:
             self._kills.setdefault(key, self._kills_in_flight.pop(key))
 
     def _note_unreachable(self, _host: str, message: Message) -> None:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol import instructions
+from mesos_actor.protocol.messages.scheduler import Update
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.ownership import PREEMPTION
+from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.drawing.job_files import command
 from mesos_actor.simulation.judge.files import BatchFile
 from mesos_actor.simulation.judge.promises import Promise
@@ -358,4 +362,27 @@ def test_a_preemption_that_was_lost_with_its_host_has_stopped_nothing(is_heard: 
 
     assert first.ended_by is killer
     assert (first.ordered_s < 40) is is_heard
+    assert sim.breaches() == []
+
+
+@pytest.mark.parametrize("loss", ["leader", "host"])
+def test_an_agent_that_restarts_during_a_preemption_still_names_the_cause(loss: str) -> None:
+    """A new leader does not know of the kill, nor does one that has given the host up."""
+    sim = hosts("cpus:1", "cpus:0.5", "cpus:0.5")
+    web = service(0, "web", cpus=1, command=[*command(1_000_000), "ignores-term"], kill_grace=25)
+    sim.play([web, batch(21, "urgent", 5, cpus=1, priority=1)])
+    ends: list[Status] = []
+    sim.world.listen(Update, lambda _host, message: ends.append(cast(Update, message).status))
+    sim.run(25)
+
+    sim.agents[0].crash()
+    if loss == "leader":
+        sim.masters[0].crash()
+        sim.masters[0].start()
+    else:
+        sim.run(40)
+    sim.agents[0].start()
+    sim.run(60)
+
+    assert {end.killed_by for end in ends if end.state is TaskState.KILLED} == {PREEMPTION}
     assert sim.breaches() == []

@@ -1,7 +1,8 @@
-"""Frees the parsed sources after the tests of the structure."""
+"""Keeps the garbage collector away from the parsed sources, whose millions of nodes have no cycles."""
 
 from __future__ import annotations
 
+import gc
 from pathlib import Path
 
 import pytest
@@ -11,8 +12,14 @@ from tests.structure import sources
 HERE = Path(__file__).resolve().parent
 
 
+def pytest_runtest_setup() -> None:
+    """Collections would scan the nodes again and again while the sources are parsed."""
+    gc.disable()
+
+
 def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
-    """Every later full collection would scan their millions of nodes, and pytest ends with several of them."""
+    """Free the nodes after the last test of this folder, before the garbage collector runs again."""
     if nextitem is None or not nextitem.path.is_relative_to(HERE):
         sources.nodes.cache_clear()
         sources.tree.cache_clear()
+        gc.enable()

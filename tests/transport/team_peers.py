@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,9 @@ from mesos_actor.protocol.ids import Term, address
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.transport.security import Keys, create_client_key, load_keys
 from tests.transport.zmq_world import ZmqEnd, ZmqWorld
+
+_TERMS = itertools.count(1_000)
+"""Tells pings apart, because an earlier one may still arrive after its link was reported as lost."""
 
 
 @pytest.fixture
@@ -31,7 +35,8 @@ def connected(world: ZmqWorld, client: ZmqEnd, master: ZmqEnd) -> None:
 
 def heard_as(world: ZmqWorld, sender: ZmqEnd, receiver: ZmqEnd, actor: str = "master") -> str:
     """The principal under which a message arrives; empty if the link is lost instead."""
-    delivered, lost = len(receiver.delivered), len(sender.lost)
-    sender.send(address(receiver.node, actor), Ping(Term(1)))
-    world.run_until(lambda: len(receiver.delivered) > delivered or len(sender.lost) > lost)
-    return receiver.delivered[-1].principal if len(receiver.delivered) > delivered else ""
+    lost = len(sender.lost)
+    ping = Ping(Term(next(_TERMS)))
+    sender.send(address(receiver.node, actor), ping)
+    world.run_until(lambda: ping in receiver.messages or len(sender.lost) > lost)
+    return next((delivery.principal for delivery in receiver.delivered if delivery.message == ping), "")

@@ -13,7 +13,8 @@ question, they declare a protocol and look for it with `Extensions.find`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache
 from typing import Any, Literal, TypeVar, get_args
 
 from mesos_actor.actors.actor import Context, Guard
@@ -98,8 +99,10 @@ def on_event(event: Event) -> Callable[[M], M]:
     return _marker("__event__", event)
 
 
-def marked(kind: type) -> Iterator[tuple[str, Any]]:
+@cache
+def marked(kind: type) -> tuple[tuple[str, Any], ...]:
     """Names and functions of a class that may have marks, inherited ones included."""
+    found = []
     seen = set()
     for base in kind.__mro__[:-1]:  # without `object`
         for name, attribute in vars(base).items():
@@ -107,7 +110,8 @@ def marked(kind: type) -> Iterator[tuple[str, Any]]:
             if name not in seen and callable(attribute):
                 seen.add(name)
                 if getattr(attribute, "__dict__", None):  # marks are attributes, and most functions have none
-                    yield name, attribute
+                    found.append((name, attribute))
+    return tuple(found)
 
 
 class Extensions:
@@ -150,21 +154,23 @@ class Composition:
         """Enter the parts' marked methods. `guards` has the `Guard` for each kind of sender that a handler may declare.
         Raises InternalError if two methods have the same mark, other than `@on_event`."""
         for part in parts:
-            for name, function in marked(type(part)):
+            part_class: type = type(part)
+            for name, function in marked(part_class):
                 method = getattr(part, name)
-                for kind in getattr(function, "__handles__", ()):
-                    register(self.messages, kind, (guards[function.__sender__], method))
-                for command in getattr(function, "__commits__", ()):
+                marks = function.__dict__
+                for kind in marks.get("__handles__", ()):
+                    register(self.messages, kind, (guards[marks["__sender__"]], method))
+                for command in marks.get("__commits__", ()):
                     register(self.commits, command, method)
 
-                for command in getattr(function, "__refusals__", ()):
+                for command in marks.get("__refusals__", ()):
                     register(self.refusals, command, method)
-                if hasattr(function, "__recovers__"):
-                    register(self.records, function.__recovers__, method)
-                if hasattr(function, "__timer__"):
-                    register(self.timers, function.__timer__, method)
-                if hasattr(function, "__event__"):
-                    self.listeners[function.__event__].append(method)
+                if "__recovers__" in marks:
+                    register(self.records, marks["__recovers__"], method)
+                if "__timer__" in marks:
+                    register(self.timers, marks["__timer__"], method)
+                if "__event__" in marks:
+                    self.listeners[marks["__event__"]].append(method)
 
     def emit(self, event: Event, *arguments: object) -> None:
         """Call the event's listeners, in the order in which their parts were added."""

@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import cache
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
 
@@ -116,9 +117,15 @@ def _problems(value: Any, kind: Any, where: str, top: Any) -> Iterator[str]:
         yield f"{where}: needs a {noun(kind)}, not {_describe(value)}; {_remedy(value, meant, key)}"
 
 
+@cache
+def _fields_of(kind: Any) -> tuple[msgspec.structs.FieldInfo, ...]:
+    """msgspec would evaluate all annotations again at each call."""
+    return msgspec.structs.fields(kind)
+
+
 def _table_problems(table: dict[str, Any], kind: Any, where: str, top: Any) -> Iterator[str]:
     # Unknown keys come first: a key that seems to be missing is often only misspelt.
-    fields = {field.name: field for field in msgspec.structs.fields(kind)}
+    fields = {field.name: field for field in _fields_of(kind)}
     for key in table:
         if key not in fields:
             yield f"{where}.{key}: unknown key{_unknown_key_advice(str(key), table, kind, top)}"
@@ -140,7 +147,7 @@ def _describe(value: Any) -> str:
 
 def _unknown_key_advice(key: str, table: dict[str, Any], kind: Any, top: Any) -> str:
     """Return the advice for a key that `table`, of type `kind`, cannot have."""
-    fields = {field.name: field.type for field in msgspec.structs.fields(kind)}
+    fields = {field.name: field.type for field in _fields_of(kind)}
     telltale = next((telltale for telltale in _KINDS if telltale in table), "")
     if kind is top and telltale and telltale not in fields:
         return f"; a file with `{telltale}` at its top is a {_KINDS[telltale]}; use: mesos-actor apply FILE"

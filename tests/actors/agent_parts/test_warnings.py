@@ -55,7 +55,6 @@ class Bench:
 
     def states(self) -> list[str]:
         """Return the ends of the first instance's attempts, once the job has finished."""
-        self.sim.run(600)
         assert outcome(self.sim, self.job) == "finished"
         tasks = [task for task in rows(self.sim, "tasks") if task["task_id"].startswith("train.0")]
         return [task["state"] for task in sorted(tasks, key=lambda task: task["task_id"])]

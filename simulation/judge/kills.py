@@ -250,6 +250,11 @@ def _cause_in_batch(facts: Facts, job: JobTrace, group: TaskSection, process: Pr
     if is_due and process.is_idle and process.ended_by is EndedBy.AGENT:
         return Exemption.IDLE_LIMIT
 
+    if group.checkpoint and facts.may_be_given_up(process, time_s):
+        away_s = time_s - facts.absent_since_s(process.host, time_s)
+        if away_s >= seconds(group.checkpoint_wait):
+            return Exemption.CHECKPOINT_WAIT_IS_OVER
+
     if group.revocable:
         return Exemption.REVOKED
     if group.gang and _has_lost_a_rank(facts, job, group, process):

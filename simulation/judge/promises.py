@@ -136,6 +136,10 @@ class Exemption(enum.Enum):
         "operate/ephemeral.md",
         "If the host was only cut off, the agent ends the tasks and exits when the network is back.",
     )
+    CHECKPOINT_WAIT_IS_OVER = (
+        "work/batches.md",
+        "If the failed instance still runs there, it is stopped when the host returns.",
+    )
     UNHEALTHY = "work/services.md", "When the **health check** fails, the instance is killed and replaced."
     UPDATE = "work/services.md", "An old instance stops only when its replacement"
     STOP_FIRST = "work/services.md", 'if two instances cannot run side by side, set `order = "stop-first"`'

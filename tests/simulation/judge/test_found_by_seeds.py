@@ -386,3 +386,19 @@ def test_an_agent_that_restarts_during_a_preemption_still_names_the_cause(loss: 
 
     assert {end.killed_by for end in ends if end.state is TaskState.KILLED} == {PREEMPTION}
     assert sim.breaches() == []
+
+
+def test_a_task_whose_host_returns_after_its_checkpoint_wait_may_be_stopped() -> None:
+    sim = hosts("cpus:1", "cpus:0.5", "cpus:0.5")
+    sim.play([batch(0, "train", 1_000, cpus=1, checkpoint="out", checkpoint_wait="1m")])
+    sim.faults.isolate("agent0", at_s=20, for_s=120)
+    sim.run(170)
+    record = sim.read_record()
+    (job,) = record.jobs
+    assert isinstance(job.file, BatchFile)
+    patient = replace(job.file, task=(replace(job.file.task[0], checkpoint_wait="3m"),))
+    stricter = replace(job, versions=[replace(job.versions[0], file=patient)])
+
+    assert [process.ended_by for process in record.processes] == [EndedBy.AGENT]
+    assert sim.breaches() == []
+    assert Promise.KILLS_HAVE_CAUSES in {breach.promise for breach in judge(replace(record, jobs=[stricter]))}

@@ -98,6 +98,8 @@ def _check_progress(facts: Facts, job: JobTrace, previous: Version, version: Ver
         return
     if any(facts.is_written_off(process, to_s) for process in present):
         return  # it counts as down, and `check_waiting` judges its replacement
+    if file.volume and any(facts.may_be_sick(process.host, version.sent_s, to_s) for process in present):
+        return  # by Exemption.SICK_HOST, an instance that was stopped could not start again
 
     vacancies = Vacancies.during(facts, from_s, to_s).beside_kept_capacity(job, from_s)
     has_capacity = file.stops_first or (

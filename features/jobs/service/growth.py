@@ -71,7 +71,7 @@ class GrowingInstances:
             lacking.append(f"a further {need.scalars.with_units()}")
         return (
             f"{instance.task_id} runs on until its volume's host has {' and '.join(lacking) or 'capacity'} for the new "
-            "version; free up capacity there, or move the volume"
+            "version; free up capacity there, let that host take tasks if it takes none, or move the volume"
         )
 
     def _need_of(self, instance: Copy) -> _Need | None:

@@ -415,6 +415,8 @@ class NothingKeptIsForgotten(ClusterInvariant):
         master = self.sim.leading()
         if master is None or framework_id not in master.cluster.frameworks:
             return True
+        if master.led.chunks.is_removed(framework_id):  # it stays in the table until its last task is forgotten
+            return True
         return master.cluster.is_gone(agent.actor.registration.agent_id)
 
     def _judge_pending(self, agent: SimAgent) -> None:

@@ -197,7 +197,9 @@ class Drains(TermPart):
         before, passes = self._sent.pop(framework_id, ([], 0))
         passes = passes + 1 if offers == before else 0
         framework = self.cluster.frameworks.get(framework_id)
-        if framework is not None and framework.connected and (offers or passes < EMPTY_PASSES):
+        if framework is not None and not framework.connected and self._handles_drains(framework_id):
+            self._sent[framework_id] = (before, 0)  # when it returns, it must hear that a drain has ended meanwhile
+        elif framework is not None and framework.connected and (offers or passes < EMPTY_PASSES):
             self._sent[framework_id] = (offers, passes)
             if passes % REPEAT_PASSES == 0:
                 ctx.send(framework.address, InverseOffers(tuple(offers)))

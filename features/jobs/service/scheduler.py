@@ -251,7 +251,7 @@ class Service(BuiltInFramework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         offers = self._place_probe_task(self.host_ports.usable(offers, self.now_s))
-        offers = self._decline_ephemeral(offers)
+        offers = self._decline_draining(self._decline_ephemeral(offers))
         now_us = self._now_us()
         max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
         missing = self.state.missing(now_us)
@@ -320,6 +320,18 @@ class Service(BuiltInFramework):
             [offer for offer in offers if offer.is_ephemeral], why="the service needs a host that is not ephemeral"
         )
         return [offer for offer in offers if not offer.is_ephemeral]
+
+    def _decline_draining(self, offers: Sequence[Offer]) -> Sequence[Offer]:
+        """Decline the offers of hosts that the service is leaving, where it would stop a new instance at once. Such an
+        offer comes if the news of a drain's end is late. Returns the other offers."""
+        if self.state.spec.uses_volumes:
+            return offers  # a draining host is rightly offered to those who borrow a volume there
+
+        draining = self.state.draining
+        for offer in offers:
+            if offer.agent_id in draining:
+                self.decline(offer, why="the service has not yet heard that the host's drain is over")
+        return [offer for offer in offers if offer.agent_id not in draining]
 
     def _look_for_capacity(self, offers: Sequence[Offer]) -> None:
         """Try whether a `stop-first` instance on a draining agent would fit elsewhere, so that it may be stopped."""

@@ -402,3 +402,17 @@ def test_a_task_whose_host_returns_after_its_checkpoint_wait_may_be_stopped() ->
     assert [process.ended_by for process in record.processes] == [EndedBy.AGENT]
     assert sim.breaches() == []
     assert Promise.KILLS_HAVE_CAUSES in {breach.promise for breach in judge(replace(record, jobs=[stricter]))}
+
+
+@pytest.mark.parametrize("cut_s", [1, 20])
+def test_a_service_that_has_missed_the_end_of_a_drain_uses_the_host_again(cut_s: int) -> None:
+    """The host's offer may come before the news, and the leader repeats the news for only ten seconds."""
+    sim = hosts("cpus:2")
+    drain = workload.DrainAgent(20 * SECOND_US, 0, 20 * SECOND_US)
+    sim.play([service(0, "web", cpus=1), drain, workload.OrderJob(30 * SECOND_US, "web", instructions.Scale(2))])
+    sim.run(32)
+    sim.faults.isolate("schedulers1-of-master", at_s=39.5, for_s=cut_s)
+    sim.run(100)
+
+    assert [process.ended_by for process in sim.ledger()] == [EndedBy.NOBODY] * 2
+    assert sim.breaches() == []

@@ -200,6 +200,7 @@ def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, owner: type, na
     drain(sim)
 
     with pytest.raises(InvariantViolation, match=text):
+        submit(sim)  # a service would decline the offer of a host that it is leaving
         sim.run(20)
         sim.check()
 

@@ -77,6 +77,11 @@ class Exemption(enum.Enum):
     CAPACITY_IS_KEPT = "work/services.md", "An instance that has run **keeps its resources**"
     GOES_BEFORE_REPLACEMENTS = "work/services.md", "Only a role below its guarantee, or a higher priority, goes earlier"
     HAS_MORE = "work/elastic.md", "If fair share does not put you first, that happens when your job is overdue"
+    REPLACEMENT_WAS_PREEMPTED = (
+        "work/autoscaling.md",
+        "If it has no instance to give up, the next attempt of a preempted replacement is not preemptible.",
+    )
+    STOP_FIRST_NEEDS_ONE_MORE = "work/autoscaling.md", "one more instance is safe from preemption during the update"
     GUARANTEE_IS_KEPT = "operate/quotas.md", "An unused guarantee stays idle"
     QUOTA_LIMIT = "operate/quotas.md", "The role just gets no more until it is below the limit."
     CORDON = "operate/maintenance.md", "A **cordon** keeps new tasks off a host."

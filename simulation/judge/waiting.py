@@ -16,7 +16,17 @@ from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PAT
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSection, seconds
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
-from mesos_actor.simulation.judge.record import NEVER, Amounts, Host, JobTrace, Process, Rental, TroubleKind, in_force
+from mesos_actor.simulation.judge.record import (
+    NEVER,
+    Amounts,
+    EndedBy,
+    Host,
+    JobTrace,
+    Process,
+    Rental,
+    TroubleKind,
+    in_force,
+)
 
 OF_LOST_HOSTS = ("agent-disconnected", "agent-unreachable")
 """The kinds of problem with which `status` reports a lost host."""
@@ -328,7 +338,28 @@ def _spare_instances(vacancies: Vacancies, request: ResourceRequest) -> Iterator
         if file.scale is not None and job is not request.job and not is_protected and not outranks:
             instances = [process for process in facts.of_job[job] if process.works_at(vacancies.time_s)]
             instances = [instance for instance in instances if not facts.is_written_off(instance, vacancies.time_s)]
-            yield from _beyond_oldest(instances, file.firm)
+            yield from _beyond_oldest(instances, _count_firm_tasks(facts, job, file, instances))
+
+
+def _count_firm_tasks(facts: Facts, job: JobTrace, file: ServiceFile, instances: list[Process]) -> int:
+    """How many of the working `instances` do not yield: the service's minimum, and what its update cannot do without.
+    An update that waits for its promotion holds that capacity for long."""
+    is_updating = len({instance.command for instance in instances}) > 1
+    if not is_updating:
+        return file.firm
+    if file.stops_first:
+        return max(file.firm, (file.min_instances or 0) + 1)  # by Exemption.STOP_FIRST_NEEDS_ONE_MORE
+
+    numbers = {instance.index for instance in instances}
+    has_none_to_give_up = len(numbers) <= max(1, file.firm)
+    newest = instances[-1]
+    earlier_attempts = (process for process in facts.of_job[job] if process.end_s <= newest.start_s)
+    was_preempted = any(
+        attempt.command == newest.command and attempt.ended_by is EndedBy.PREEMPTION for attempt in earlier_attempts
+    )
+    if has_none_to_give_up and was_preempted:
+        return len(instances)  # by Exemption.REPLACEMENT_WAS_PREEMPTED
+    return file.firm
 
 
 def _beyond_oldest(instances: list[Process], count: int) -> Iterator[Process]:

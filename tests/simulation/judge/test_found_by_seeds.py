@@ -18,7 +18,7 @@ from mesos_actor.simulation.judge.files import BatchFile
 from mesos_actor.simulation.judge.promises import Promise
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, MoveRequest, Process
 from mesos_actor.simulation.judge.verdict import judge
-from mesos_actor.testing import workload
+from mesos_actor.testing import SimCluster, workload
 from tests.simulation.judge.scenes import POOL, batch, hosts, running_on, runs_of, service
 
 pytestmark = pytest.mark.slow
@@ -415,4 +415,31 @@ def test_a_service_that_has_missed_the_end_of_a_drain_uses_the_host_again(cut_s:
     sim.run(100)
 
     assert [process.ended_by for process in sim.ledger()] == [EndedBy.NOBODY] * 2
+    assert sim.breaches() == []
+
+
+def _canary_beside_a_waiting_batch(load: int, **keys: Any) -> SimCluster:
+    """An autoscaled service fills its host, nobody promotes its canary, and its owner submits a batch."""
+    sim = hosts("cpus:2")
+    web = service(0, "web", ports=1, scale={"min": 1, "max": 2, "http": "/"}, **keys)
+    update = workload.OrderJob(20 * SECOND_US, "web", instructions.Apply(web.file | {"command": ["sleep", "200000"]}))
+    sim.play([workload.SetLoad(0, load), web, update, batch(60, "sweep", 1_000, preemptible=True)])
+    sim.run(250)
+    return sim
+
+
+def test_a_canary_of_a_service_at_its_minimum_is_preempted_only_once() -> None:
+    sim = _canary_beside_a_waiting_batch(load=0, update={"canary": 1})
+    record = sim.read_record()
+    never_preempted = replace(record, processes=[other for other in record.processes if other.task_id != "web.0.2"])
+
+    assert [process.ended_by for process in runs_of(sim, "web")] == [EndedBy.NOBODY, EndedBy.PREEMPTION, EndedBy.NOBODY]
+    assert sim.breaches() == []
+    assert Promise.WORK_STARTS in {breach.promise for breach in judge(never_preempted)}
+
+
+def test_a_stop_first_update_keeps_one_instance_more_than_its_minimum() -> None:
+    sim = _canary_beside_a_waiting_batch(load=100, update={"canary": 1, "order": "stop-first"}, min_instances=1)
+
+    assert [process.command[1] for process in sim.ledger() if process.end_s == NEVER] == ["100000", "200000"]
     assert sim.breaches() == []

@@ -269,7 +269,8 @@ def _has_lost_a_rank(facts: Facts, job: JobTrace, group: TaskSection, process: P
         return not facts.is_calm(process.start_s, time_s)
     if any(facts.is_written_off(process, peer.ordered_s) for peer in peers if peer is not process):
         return True  # the other ranks have waited for its host in vain, by Exemption.GANG_AWAITS_HOST
-    stopped = (peer for peer in peers if peer.ended_by is EndedBy.SCHEDULER and peer.end_s < time_s)
+    ordered_s = min(process.ordered_s, time_s)
+    stopped = (peer for peer in peers if peer.ended_by is EndedBy.SCHEDULER and peer.signalled_s < ordered_s)
     if any(facts.may_be_given_up(process, peer.ordered_s) and _has_lost_its_capacity(facts, peer) for peer in stopped):
         return True
     for peer in peers:

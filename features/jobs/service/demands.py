@@ -33,12 +33,20 @@ the master does not count the service's relations.
 
 class ServiceDemands:
     """A snapshot of a service's demands for offers, and of the capacity that the master is to keep for it. `homes` are
-    the agents of the instances' volumes, and `mount_homes` those of the volumes in `mounts`.
+    the agents of the instances' volumes, and `mount_homes` those of the volumes in `mounts`. The instances in
+    `may_create` have no volume yet, and may create one.
     """
 
-    def __init__(self, state: MovableService, homes: Mapping[int, AgentId], mount_homes: Mapping[str, AgentId]) -> None:
+    def __init__(
+        self,
+        state: MovableService,
+        homes: Mapping[int, AgentId],
+        mount_homes: Mapping[str, AgentId],
+        may_create: Container[int],
+    ) -> None:
         self._state = state
         self._homes = homes
+        self._may_create = may_create
         self._mount_homes = mount_homes
         self._watched = state.watched()
         self._owners = self._find_owners()
@@ -151,7 +159,8 @@ class ServiceDemands:
         self, version: Version, instances: list[Copy], *, is_replacement: bool
     ) -> Iterator[tuple[Demand, Sequence[Constraint]]]:
         """The demands for these instances of one version. An instance with a volume asks only for the host of that
-        volume.
+        volume. An instance that may not create its volume yet would decline every host, so it asks only for free
+        capacity, and nothing is preempted or rented for it.
         """
         spec = self._state.spec
         demand = Demand(
@@ -164,12 +173,15 @@ class ServiceDemands:
         unnamed_homes: set[AgentId | None] = set()  # only the demand for any host gets their offers
         if spec.volumes:
             homes = Counter(self._homes.get(instance.index) for instance in instances)
-            anywhere = homes.pop(None, 0)
+            homeless = homes.pop(None, 0)
+            anywhere = sum(
+                instance.index in self._may_create and instance.index not in self._homes for instance in instances
+            )
             for home, at_home in islice(homes.items(), MAX_DEMAND_HOMES):
                 count -= at_home
                 yield replace(demand, count=at_home), (parse_constraint(f"agent=={home}"),)
             unnamed_homes.update(islice(homes, MAX_DEMAND_HOMES, None))
-            if not anywhere and not unnamed_homes:
+            if not homeless and not unnamed_homes:
                 return  # there is no choice, for which further candidates would be of use
 
         if count:

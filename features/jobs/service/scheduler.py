@@ -715,7 +715,7 @@ class Service(BuiltInFramework):
         if probe is not None:
             summary.append((probe.number, 0))
 
-        wishes = ServiceDemands(self.state, self.volumes.homes, self.mounts.homes)
+        wishes = ServiceDemands(self.state, self.volumes.homes, self.mounts.homes, self.volumes.may_create)
         pairs = wishes.demands(groups, self.refused_versions.paused(now_us))
         if probe is not None:
             pairs.append((Demand(Role(self.spec.role), probe.resources, 1), probe.constraints))

@@ -443,3 +443,22 @@ def test_a_stop_first_update_keeps_one_instance_more_than_its_minimum() -> None:
 
     assert [process.command[1] for process in sim.ledger() if process.end_s == NEVER] == ["100000", "200000"]
     assert sim.breaches() == []
+
+
+@pytest.mark.parametrize("instances", [2, 4])
+def test_nothing_is_preempted_for_an_instance_that_may_not_create_its_volume(instances: int) -> None:
+    """A new leader does not know which volumes a host has that is away."""
+    sim = hosts("cpus:1;disk:100", "cpus:1;disk:100")
+    store = service(0, "store", role="lab", priority=2, volume={"name": "data", "size": 10})
+    scale = workload.OrderJob(60 * SECOND_US, "store", instructions.Scale(instances))
+    sim.play([store, batch(5, "sweep", 1_000, role="lab"), scale])
+    sim.run(10)
+    home = sim.ledger()[0].host
+    sim.faults.crash(home, at_s=15, restart_after_s=135)
+    sim.faults.crash("master", at_s=20, restart_after_s=1)
+    sim.run(130)
+    assert [process.ended_by for process in runs_of(sim, "t.")] == [EndedBy.NOBODY]
+
+    sim.run(60)
+    assert sum(process.end_s == NEVER for process in runs_of(sim, "store")) == 2
+    assert sim.breaches() == []

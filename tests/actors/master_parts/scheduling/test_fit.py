@@ -103,7 +103,7 @@ def test_a_batch_launches_as_many_tasks_as_fit(
 def test_a_service_launches_as_many_instances_as_fit(keys: dict[str, Any], host: DrawnHost) -> None:
     state = MovableService(service_spec(keys))
     missing = state.missing(0)
-    (demand,) = with_constraints(ServiceDemands(state, {}, {}).demands(missing))
+    (demand,) = with_constraints(ServiceDemands(state, {}, {}, ()).demands(missing))
 
     plan = ServicePlan(InstanceCounts(state, {}), HostPorts().usable([host.offer], 0), 0, missing)
 

@@ -25,12 +25,10 @@ from mesos_actor.protocol.senders import Sender
 
 REST_TIMER = "rest"
 """The timer that ends a host's rest: its pause after repeated crashes."""
-BUSY_MARK_US = 60 * SECOND_US
-"""How often an agent with tasks writes its liveness record. Tasks that wait for the disk cause no records, so nothing
-else shows a hang.
+MARK_US = 60 * SECOND_US
+"""How often an agent writes its liveness record. Tasks that wait for the disk cause no records, and neither does an
+idle host, so nothing else shows a hang.
 """
-IDLE_MARK_US = 3_600 * SECOND_US
-"""How often an agent without tasks writes its liveness record."""
 DAY_US = 86_400 * SECOND_US
 """Microseconds in a day."""
 MAX_HANGS = 100
@@ -86,8 +84,7 @@ class Uptime:
                 self._conditions.report(ctx, DISK_HANGS, text, blocks_launches=True)
             return
 
-        interval_us = BUSY_MARK_US if self._workload.run_count else IDLE_MARK_US
-        if ctx.now_us - self._marked_us < interval_us:
+        if ctx.now_us - self._marked_us < MARK_US:
             return
         self._marked_us = self._unwritten_since_us = ctx.now_us
         # Tasks that do not write can live with a full disk, and this write must not be what moves them.

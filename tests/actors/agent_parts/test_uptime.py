@@ -41,6 +41,15 @@ def test_work_leaves_a_hanging_disk_within_five_minutes(work: str, at_s: float) 
     assert not problems(sim)
 
 
+def test_status_names_an_idle_host_whose_disk_hangs() -> None:
+    sim = hosts("cpus:1")
+    sim.run(20)
+    hang_disk(sim, for_s=400)
+    sim.run(110)
+
+    assert "agent-disk-hangs" in problems(sim)
+
+
 @pytest.mark.parametrize("ranks", [1, 2])
 @pytest.mark.parametrize(
     ("limit_s", "hang_s", "attempts"), [(100, 170, 2), (100, 230, 2), (200, 120, 2), (100, 10, 1), (400, 70, 1)]

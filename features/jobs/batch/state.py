@@ -294,7 +294,10 @@ class BatchState(BatchOrder):
 
         for bundle in bundles:
             for position in range(1 + behind_each):
-                if not self._place_next(queue.head, offer, bundle, tasks, queued=position > 0):
+                # Until the sizer knows of this launch, its queued tasks count towards `max_running`. So a group may
+                # have left the queue although it has instances to place.
+                group = head if head.ready else queue.head
+                if not self._place_next(group, offer, bundle, tasks, queued=position > 0):
                     return False
             self._place_chain(offer, bundle, tasks, chain_length)
 

@@ -114,6 +114,23 @@ def test_max_running_holds_with_queues(fault: str, keys: dict[str, Any]) -> None
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("max_running", [1, 2, 3])
+@pytest.mark.parametrize("keys", [{}, {"each": list(map(str, range(40)))}], ids=["array", "each"])
+def test_the_queues_of_an_unreachable_host_are_replaced_within_max_running(
+    max_running: int, keys: dict[str, Any]
+) -> None:
+    bench = Bench(array(40, max_running=max_running, **keys))
+    sim = bench.sim
+    sim.until(lambda: any(host.actor.queues.waiting for host in sim.agents))
+    busy = next(host for host in sim.agents if host.actor.queues.waiting)
+    sim.faults.isolate(busy.name, at_s=sim.now_s, for_s=100)
+    sim.run(60)
+
+    assert bench.finish() == "finished"
+    assert set(bench.numbers()) == set(range(40))
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("old", "new"), [(0, 1), (3, 2), (1, 3)])
 def test_a_new_max_running_holds_once_the_queues_have_ended(old: int, new: int) -> None:
     bench = Bench(array(150, max_running=old))

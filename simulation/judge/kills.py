@@ -566,9 +566,11 @@ def _why_capacity_came_back(
     """Why capacity that was needed when the victim was chosen may be spare when the victim starts `again`."""
     from_s = min(victim.ordered_s, victim.signalled_s)
     arrived = set(filter(None, map(facts.job_of, newcomers)))
-    for job in claimants - arrived:
-        has_started_elsewhere = any(from_s <= process.start_s <= victim.end_s for process in facts.of_job[job])
-        if has_started_elsewhere and not possible_requests(facts, job, victim.end_s, victim.end_s):
+    for job in claimants:
+        started = [process for process in facts.of_job[job] if from_s <= process.start_s <= victim.end_s]
+        if job in arrived:
+            started = [process for process in started if _has_found_vacancy(facts, process, victim.host, from_s)]
+        if started and not possible_requests(facts, job, victim.end_s, victim.end_s):
             return Exemption.FOUND_OTHER_CAPACITY
 
     # A plan moves only if something happens, such as the end of a task on another host.
@@ -624,3 +626,9 @@ def _has_requests(facts: Facts, from_s: float, to_s: float) -> bool:
     return is_leaving or any(
         request.sent_s <= to_s and request.done_s >= from_s + 2 * IN_FLIGHT_S for request in requests
     )
+
+
+def _has_found_vacancy(facts: Facts, process: Process, beside_host: str, from_s: float) -> bool:
+    """Whether the process has started on another host, where a task has ended by itself since `from_s`."""
+    ended = (other for other in facts.on_host[process.host] if from_s < other.end_s <= process.start_s)
+    return process.host != beside_host and any(other.ended_by is EndedBy.ITSELF for other in ended)

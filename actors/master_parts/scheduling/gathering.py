@@ -238,6 +238,12 @@ class Gatherer:
         """
         return guest.job.sort_key is not None or self._state.now_us - guest.answered_us < ANSWER_US
 
+    def _has_missed_offer(self, guest: Guest, host: Host) -> bool:
+        """Whether the guest has been out of the order since capacity came free on the host. A guest that keeps
+        declining a remainder without a filter nearly always is, so even capacity that suffices must be kept for it.
+        """
+        return guest.job.sort_key is None and guest.answered_us <= self._book.freed_us[host]
+
     def _begin(self, guest: Guest, host: Host, taker: QueueEntry) -> bool:
         """Begin to gather, if that is worth a try. Returns whether it is."""
         state = self._state
@@ -246,7 +252,9 @@ class Gatherer:
         quota_rival = taker if tight else None
         free = self._available(guest.job, host, quota_rival)
         is_trusted = guest.is_trusted()
-        sizes = [size for size in guest.sizes() if contains(host.total_vector, size) and not contains(free, size)]
+        sizes = [size for size in guest.sizes() if contains(host.total_vector, size)]
+        if not self._has_missed_offer(guest, host):
+            sizes = [size for size in sizes if not contains(free, size)]
         if not ((is_trusted and sizes) or self._may_guess(guest, host, host.total_vector)):
             return False  # this spares most looks at the host's tasks
 

@@ -122,6 +122,16 @@ def test_a_guest_that_was_idle_gets_its_share_without_a_word() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("cpus", "way", "fair_tasks"), [(0.9, "commands", 2), (1, "executor", 1), (1, "mesos", 2)])
+def test_a_guest_that_keeps_declining_without_a_filter_keeps_its_share(cpus: float, way: str, fair_tasks: int) -> None:
+    """The leader pauses its offers nearly all the time, and so also when a task ends."""
+    decliner = guest(resources=f"cpus:{cpus};mem:32", way=way, refuse_s=0, task_s=20)
+    sim = played(300, sweep(), decliner, host_count=1)
+
+    assert mean_tasks(sim, 200) >= 0.9 * fair_tasks
+
+
+@pytest.mark.slow
 def test_a_guest_finds_the_only_host_with_gpus() -> None:
     sim = hosts(*["cpus:4"] * 7, "cpus:4;gpus:1")
     sim.play([sweep(gpus=0), guest(resources="cpus:3;mem:32;gpus:1")])

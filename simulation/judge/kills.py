@@ -124,7 +124,9 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     host = facts.hosts[process.host]
     shape = facts.shape_of(process)
     assert shape is not None
-    if process.ended_by is EndedBy.SHUTDOWN:
+    # An instance that waits out its `shutdown_delay` for the host's stop may get its scheduler's kill as well.
+    follows_stop = any(stop.start_s <= process.ordered_s <= stop.power_off_s for stop in host.stops)
+    if process.ended_by is EndedBy.SHUTDOWN or (process.ended_by is EndedBy.SCHEDULER and follows_stop):
         return Exemption.HOST_IS_STOPPED
     if (
         process.ended_by is EndedBy.MOVE

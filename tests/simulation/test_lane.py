@@ -333,6 +333,17 @@ def test_single_calls_on_the_submitters_host_bypass_the_lane_and_keep_their_lane
     assert not world.framework.tasks
 
 
+def test_a_local_call_may_end_after_its_program_has_terminated_the_workers() -> None:
+    world = warm(agents=1, near=True)
+    world.submit(1, took_us=20 * SECOND_US)
+    world.sim.run(0.001)
+    world.sim.master.crash()
+    world.post(Closing(drop=True, grace_s=0))
+    world.sim.run(25)
+
+    assert world.channel.calls == 1 and world.framework.run_has_ended
+
+
 def test_calls_do_not_wait_behind_a_long_local_call() -> None:
     world = warm(near=True)
     world.submit(1, took_us=60 * SECOND_US)

@@ -636,8 +636,10 @@ class ServiceInstances:
             ):  # on another host, it is the capacity to which the instance is moving
                 capacity.agent_id = AgentId("")
         else:
+            version = self.version_for(instance) if holder is instance else self.wanted
             capacity.agent_id = holder.agent_id
-            capacity.ports = holder.ports
+            # A port that a container publishes by its number is none of the task's `ports`.
+            capacity.ports = tuple(sorted({*holder.ports, *version.spec.fixed_ports()}))
             capacity.ended_task = holder.task_id
 
         is_failure = is_own_fault(status) and not (holder is instance and instance.ending)

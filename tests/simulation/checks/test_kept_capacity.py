@@ -77,6 +77,20 @@ def test_a_waiting_batch_never_gets_the_capacity_of_an_instance(trouble: Trouble
     sim.check()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("trouble", TROUBLES)
+def test_no_other_service_gets_the_port_that_an_instance_has_published(trouble: Trouble) -> None:
+    sim = hosts("cpus:2")
+    container = {"network": "bridge", "publish": ["1051:80"]}
+    db = service(0, "db", backoff="4s", container=container, update={"order": "stop-first"})
+    sim.play([db, service(5, "rival", "bo", container=container), *trouble(sim, db)])
+    sim.run(90)
+
+    first, *_, last = runs_of(sim, "db")
+    assert first.end_s < 90 and last.works_at(90)
+    assert runs_of(sim, "rival") == []
+
+
 @pytest.mark.parametrize("trouble", [crash, stop_first])
 def test_an_instance_starts_again_at_once(trouble: Trouble) -> None:
     sim = hosts("cpus:1")

@@ -100,11 +100,16 @@ NAMING: dict[str, Callable[[Host], Command]] = {
 }
 
 
+def _probe_threads() -> set[threading.Thread]:
+    return {thread for thread in threading.enumerate() if thread.name == "probe"}
+
+
 @pytest.mark.parametrize("kind", NAMING)
 def test_a_path_that_hangs_is_named_delays_nobody_else_and_can_be_cancelled(host: Host, kind: str) -> None:
     command = NAMING[kind](host)
     (host.top / "local").write_text("works")
     other = Command(("cat", "local"), uris=(Uri(str(host.top / "local")),))
+    foreign_probes = _probe_threads()  # of earlier tests that have abandoned a containerizer during a slow start
 
     with hanging(host.nfs):
         users = ("", "nobody") * (PREPARE_THREADS + 1 if kind in ("uri", "image") else 1)
@@ -117,7 +122,7 @@ def test_a_path_that_hangs_is_named_delays_nobody_else_and_can_be_cancelled(host
         host.cancel(*names[1:])  # in the kernel, they may wait behind the first one
         host.cancel(names[0])
         host.until(lambda: not host.causes(), "the end of the report")
-        host.until(lambda: not any(thread.name == "probe" for thread in threading.enumerate()), "the probes' end")
+        host.until(lambda: _probe_threads() <= foreign_probes, "the probes' end")
 
 
 def test_a_link_from_a_sandbox_to_a_hanging_path_is_refused_unseen(host: Host) -> None:

@@ -239,8 +239,8 @@ class Gatherer:
         return guest.job.sort_key is not None or self._state.now_us - guest.answered_us < ANSWER_US
 
     def _has_missed_offer(self, guest: Guest, host: Host) -> bool:
-        """Whether the guest has been out of the order since capacity came free on the host. A guest that keeps
-        declining a remainder without a filter nearly always is, so even capacity that suffices must be kept for it.
+        """Whether the guest's offers have been paused since capacity came free on the host. The offers of a guest that
+        keeps declining without a filter are nearly always paused, so even capacity that suffices must be kept for it.
         """
         return guest.job.sort_key is None and guest.answered_us <= self._book.freed_us[host]
 

@@ -294,8 +294,8 @@ class BatchState(BatchOrder):
 
         for bundle in bundles:
             for position in range(1 + behind_each):
-                # Until the sizer knows of this launch, its queued tasks count towards `max_running`. So a group may
-                # have left the queue although it has instances to place.
+                # Until the sizer knows of this launch, the launch's queued tasks count towards `max_running`. So `head`
+                # may have left the queue although it still has instances to place.
                 group = head if head.ready else queue.head
                 if not self._place_next(group, offer, bundle, tasks, queued=position > 0):
                     return False

@@ -282,7 +282,8 @@ class SimChannel:
             runner.end_local_call()
 
     def _answer(self, call: Call, result: bytes) -> None:
-        if call is not self._call or self._submitter.framework.run_has_ended:  # a program closes its channel then
+        # A real program closes its channel when its run ends, and hears no later answer.
+        if call is not self._call or self._submitter.framework.run_has_ended:
             return
         self._call = None
         settles = result[:1] == wire.VALUE

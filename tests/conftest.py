@@ -100,3 +100,14 @@ def _no_resident_is_left(tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
     for pid in residents_at(tmp_path_factory.getbasetemp()):
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
+
+
+@pytest.fixture(params=["finished", "unfinished"])
+def upgrade(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run a simulation twice. The second time, the leader says that the cluster may still go back a release."""
+    from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
+    from mesos_actor.protocol.releases import THIS
+
+    if request.param == "unfinished":
+        previous = property(lambda _cluster: str(THIS.previous), lambda _cluster, _release: None)
+        monkeypatch.setattr(ClusterState, "finished_release", previous, raising=False)

@@ -98,7 +98,7 @@ class Registration:
         """Whether the leader would only give this agent up again, so that the registration must wait."""
         #: The lease for new launches; None before the first registration.
         self.lease: Lease | None = None
-        #: The highest that a leader has named. The agent stores only what this release can read.
+        #: The highest that a leader has named. The agent stores only what that release can read.
         self.cluster_release = Release(0, 0)
         self._admitted_us = 0
         self._settings = settings

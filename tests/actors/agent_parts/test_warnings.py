@@ -153,6 +153,7 @@ def test_an_end_by_the_warning_of_the_time_limit_is_requeued(first: Run, signal:
     assert bench.states() == ["FAILED", "FINISHED"]
 
 
+@pytest.mark.usefixtures("upgrade")
 @pytest.mark.parametrize("cause", ["time limit", "drain"])
 def test_a_restarted_agent_knows_that_an_exit_came_after_a_warning(cause: str) -> None:
     saves_slowly = Run(duration_us=60 * SECOND_US, ignores_term=True)

@@ -16,6 +16,7 @@ from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Take
 from mesos_actor.protocol.messages.exec_sessions import SignalContainer
 from mesos_actor.protocol.messages.jobs import ReadJob
 from mesos_actor.protocol.messages.scheduler import Refused, Teardown
+from mesos_actor.protocol.releases import THIS
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import answer_to, ask, data_of, rows, submission, submit
@@ -94,18 +95,16 @@ def test_a_job_that_is_taken_over_runs_as_its_teams_user(sim: SimCluster) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("role", "is_refused"), [("ads", False), ("lab", True)])
-def test_a_takeover_that_would_get_another_teams_user_waits_for_the_end_of_the_upgrade(
-    sim: SimCluster, role: str, is_refused: bool
-) -> None:
+@pytest.mark.parametrize("role", ["ads", "lab"])
+def test_a_takeover_takes_the_user_of_the_role_also_before_an_upgrade_is_finished(sim: SimCluster, role: str) -> None:
     data_of(ask(sim, ChangeAccess(OperationId("own"), (rule("ida", users="ida", roles=role),)), "cluster"))
     job = submit(sim, "service", WEB | {"role": role}, "ida")
     data_of(ask(sim, ChangeAccess(OperationId("left"), (rule("ida", users="ida", roles="other"),)), "cluster"))
-    sim.leader.cluster.finished_release = "0.6"
+    sim.leader.cluster.finished_release = str(THIS.previous)
 
-    answer = ask(sim, TakeOverJob(ID, job), "carol")
-    assert (isinstance(answer, Refused) and "finish-upgrade" in answer.text) is is_refused
-    assert sim.leader.cluster.frameworks[job].info.user == ("ida" if is_refused else role)
+    data_of(ask(sim, TakeOverJob(ID, job), "carol"))
+
+    assert [row["user"] for row in rows(sim, "frameworks", "cluster")] == [role]
 
 
 def test_the_simulator_notices_another_teams_user(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:

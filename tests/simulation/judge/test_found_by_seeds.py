@@ -365,6 +365,7 @@ def test_a_preemption_that_was_lost_with_its_host_has_stopped_nothing(is_heard: 
     assert sim.breaches() == []
 
 
+@pytest.mark.usefixtures("upgrade")
 @pytest.mark.parametrize("loss", ["leader", "host"])
 def test_an_agent_that_restarts_during_a_preemption_still_names_the_cause(loss: str) -> None:
     """A new leader does not know of the kill, nor does one that has given the host up."""

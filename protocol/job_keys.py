@@ -54,7 +54,7 @@ def account_of(principal: Principal) -> Principal:
 
 
 def acting_as(principal: Principal, message: Message) -> Principal:
-    """Return who counts as the sender of a message from a job's key. A leader of the previous release names no role."""
+    """Return who counts as the sender of a message from a job's key."""
     if type(message).__name__ not in DELEGATED:
         return account_of(principal)
 

@@ -49,9 +49,7 @@ RETRY_US = 50_000
 SUBMIT_AGAIN_US = 2 * SECOND_US
 """A supervisor that is unavailable this long may have ended, so its job is submitted again."""
 MAX_FULL = 30
-"""The number of answers "full" after which a submission fails. A leader of 0.6 also gives that answer while it hands
-over.
-"""
+"""The number of answers "full" after which a submission fails."""
 LOOKUP_S = 3.0
 """The timeout of one lookup of actors at the supervisor."""
 OUTPUT_S = 1.0

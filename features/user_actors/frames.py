@@ -133,7 +133,7 @@ class Reply(Struct, array_like=True, frozen=True):
     output: tuple[bytes, bytes] = (b"", b"")
     """What is new in the worker's stdout and stderr. Sent once, and only to programs."""
     takes_manifests: bool = False
-    """Unused. The messages inside tasks keep every field of the previous release."""
+    """Unused. It keeps its place, because this frame is sent as an array."""
     question: Question | None = None
     """If set, the frame only asks about the caller's large values."""
 
@@ -186,12 +186,12 @@ class Code(Struct, frozen=True):
     """An actor's code, as `packing.pack` makes it."""
 
     python: tuple[int, int]
-    archive: bytes
-    """Unused and empty. The previous release requires the field."""
     pickles: bytes
     """The class, then lists of (function or class, the names in its annotations), ending with an empty list."""
     cwd: bytes = b""
     """The working directory of the program."""
+    archive: bytes = b""
+    """Unused and empty. It is still written, because 0.7 requires the field."""
 
 
 class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
@@ -288,8 +288,6 @@ class Assignment(Struct, frozen=True):
     epoch: int
     shared: bool = False
     lane_ports: tuple[int, int] | None = None
-    code: str = ""
-    """Unused. The messages inside tasks keep every field of the previous release."""
     program: str = ""
     """The program that has spawned it or its ancestor, and gets its output; empty if it is detached."""
 
@@ -305,8 +303,6 @@ class Report(Struct, frozen=True, tag=True):
     """None until the incarnation has its `Start`."""
     commit: Position = 0
     changes: dict[Annotated[str, Meta(max_length=MAX_KEY_CHARS + 10)], Blob | None] = {}
-    has_code: bool = False
-    """Unused, like `Assignment.code`."""
 
 
 class Printed(Struct, frozen=True, tag=True):

@@ -53,8 +53,6 @@ class Shortcut(NamedTuple):
     streams: list[str]
     """The absolute paths of standard input, output and error. The directories of the last two are created."""
     appends: bool
-    notice: str
-    """Unused and empty. A launcher of 0.6 requires the field."""
     folders: list[str]
     """The directories to create, parents first."""
     scripts: dict[str, bytes]
@@ -65,6 +63,8 @@ class Shortcut(NamedTuple):
     """The command that runs before the task's processes get SIGTERM (stop_hooks.py)."""
     least_limits: dict[str, int] = {}
     """The values to which lower soft limits are raised (`raise_soft_limits`)."""
+    notice: str = ""
+    """Unused and empty. It is still sent, because a launcher of 0.7 requires the field."""
 
 
 class Program(NamedTuple):

@@ -27,7 +27,7 @@ from mesos_actor.protocol.messages.page import AskOnBehalf
 from mesos_actor.protocol.messages.registry import AccessRecord, Committed, SetAccess
 from mesos_actor.protocol.messages.results import SendWorkdir
 from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
-from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, JOB_PRINCIPAL, TRUSTED, may_act_for
+from mesos_actor.protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from mesos_actor.protocol.senders import Sender
 
 MAX_PUSHED_BYTES = 16 << 20
@@ -237,9 +237,6 @@ class Authorizer(TermPart):
                 roles += framework.info.roles or ("",)
 
         principal = acting_in(ctx.principal, roles) if may_use else ctx.principal
-        if principal != owner and isinstance(message, Subscribe | Teardown) and message.framework_id:
-            # The registry may have to decide about the framework, and masters of 0.6 know no limited principals.
-            principal = Principal(JOB_PRINCIPAL + owner)
         self._dispatch_as(ctx, sender, message, principal)
 
     @handles(ChangeAccess, sender=Sender.OPERATOR)

@@ -154,7 +154,6 @@ class CommandHandle:
         if max_bytes < 1:
             raise InvalidInput(f"max_bytes: {max_bytes} is too small; give at least 1")
 
-        # The directory is never left out, so an agent of 0.6 refuses. Its statuses are not always the program's own.
         program = Command(argv, is_shell, variables, cwd=os.fspath(cwd) or ".", input=bool(input))
         self._thread.check_process()
         return self._execs.start(self._locate, ExecCall(program, bytes(input), timeout_s, max_bytes, truncate))

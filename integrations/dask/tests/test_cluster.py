@@ -192,8 +192,8 @@ def test_a_worker_that_cannot_start_says_why(two_agents: LocalCluster) -> None:
     [
         ({"retries": 1}, "retries: a worker"),
         ({"constraints": ["nonsense"]}, "nonsense"),
-        ({"memory": "1GiB"}, "is now called mem"),
-        ({"time_limit_s": 1}, "is now called time_limit"),
+        ({"memory": "1GiB"}, "memory: unknown key"),
+        ({"time_limit_s": 1}, "time_limit_s: unknown key"),
         ({"job_options": {}}, "give its keys as arguments"),
         ({"worker_options": {"plugins": [object()]}}, "worker_options: plugins"),
         ({"cpus": -1}, "cpus"),

@@ -185,7 +185,7 @@ def test_options_of_parallel_reach_the_cluster_and_unknown_ones_are_refused() ->
     ]
     with pytest.raises(InvalidInput, match="max_workers: the backend has no such option"):
         frameworks(max_workers=3)
-    with pytest.raises(InvalidInput, match="is now called mem"):
+    with pytest.raises(InvalidInput, match="mem_mb: unknown key"):
         frameworks(mem_mb=3)
 
 

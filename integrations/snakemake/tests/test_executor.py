@@ -183,7 +183,7 @@ rule grows:
     [
         ("--immediate-submit", "end with Snakemake"),
         ("--mesos-actor-role=a b", "mesos-actor: role:"),
-        ('--mesos-actor-job-options={"time_limit_s": 1}', "is now called time_limit"),
+        ('--mesos-actor-job-options={"time_limit_s": 1}', "time_limit_s: unknown key"),
     ],
 )
 def test_impossible_options_are_refused(tmp_path: Path, option: str, text: str) -> None:

@@ -52,7 +52,7 @@ def test_an_executor_requests_all_its_memory(line: str, mem_mb: int) -> None:
         ("--executor-memory 100m", "480m or more"),
         ("--min-executors 3 --max-executors 2", "from 3"),
         ("--files absent.csv", "no such file"),
-        ('--job-options {"time_limit_s":1}', "is now called time_limit"),
+        ('--job-options {"time_limit_s":1}', "time_limit_s: unknown key"),
         ('--job-options {"mem":1}', "set spark.executor.memory"),
     ],
 )

@@ -623,18 +623,6 @@ def test_this_host_is_known_by_name_and_by_address() -> None:
     assert own_hosts(masters) == {socket.gethostname().lower(), "localhost", "127.0.0.1"}
 
 
-@pytest.mark.parametrize("line", ['demand_patience = "5s"', "demand_patience_ms = 5", "hold_timeout_ms = 0"])
-def test_a_retired_setting_is_accepted_with_a_warning(line: str, tmp_path: Path) -> None:
-    path = tmp_path / "master.toml"
-    path.write_text(f"[master]\n{line}")
-
-    config = config_module.load_config({}, {}, path)
-
-    (warning,) = config.retirement_warnings()
-    assert line.split()[0] in warning and str(path) in warning
-    assert config.master == MasterSettings()
-
-
 def test_another_system_is_told_what_works_there(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr("sys.platform", "darwin")

@@ -80,7 +80,7 @@ def data_of(answer: OperationResult | Refused) -> str:
 
 def submission(sim: SimCluster, kind: JobKind, spec: Any, padding: dict[str, bytes] | None = None) -> SubmitJob:
     """`padding`: further keys of the job's log, which take space as a spec's files do."""
-    job = Submission(kind, spec, has_new_defaults=True)
+    job = Submission(kind, spec)
     message = job.message(f"submit-{len(sim.world.hosts)}", make_scheduler(CronSchedule, job))
     return replace(message, chunks=chunks_of({SUBMISSION: msgspec.json.encode(job), **(padding or {})}))
 

@@ -163,7 +163,7 @@ def test_groups(actors: BaseCluster) -> None:
         ((), {"name": "a/b"}, "name: 'a/b' is not a name"),
         ((), {"detached": True}, "give it a name"),
         ((), {"scale": 2}, "scale: is no option of spawn; pass it to the constructor as kwargs"),
-        ((), {"mem_mb": 64}, "write mem=64"),
+        ((), {"mem_mb": 64}, "mem_mb: unknown key"),
         ((), {"memory": 64}, "did you mean 'mem'"),
         ((), {"num_gpus": 1}, "did you mean 'gpus'"),
         ((), {"gpus": 1, "shared": True}, "would share its GPUs"),

@@ -134,7 +134,6 @@ def shortcut_for(program: Program) -> Shortcut:
         umask=0o022,
         streams=[os.devnull, f"{program.cwd}/{program.out}", f"{program.cwd}/{program.err}"],
         appends=True,
-        notice="",
         folders=[],
         scripts={},
         links={},

@@ -186,7 +186,6 @@ def _plan(
         umask=passed.umask & 0o777,
         streams=[input_path, output_path, error_path],
         appends=job.request.variables.get("SLURM_OPEN_MODE") == "append",
-        notice="",
         folders=[folder, f"{folder}/bin"],
         scripts=scripts,
         links={f"{folder}/bin/{name}": wrapper for name in COMMANDS},

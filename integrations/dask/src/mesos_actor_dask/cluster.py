@@ -43,7 +43,6 @@ EXIT_TIMEOUT_S = 10.0
 POLL_S = 0.05
 REFUSED = {
     "retries": "a worker that ends is always replaced; leave it out",
-    "memory": 'is now called mem, as in job files; write a size such as mem="4GiB"',
     "job_options": 'give its keys as arguments, such as time_limit="2h"',
 }
 

@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 POLL_S = 1.0
 MAX_BACKOFF_S = 60.0
 REFUSED_IN_SESSION = REFUSED | {
-    "requirements": "is now called packages, as in job files",
     "retries": "an executor that ends is replaced while Spark needs it; leave it out",
 }
 logger = logging.getLogger("mesos_actor.spark")

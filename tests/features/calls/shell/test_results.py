@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.calls.shell import results, unpickling
-from mesos_actor.features.calls.shell.results import RemoteTraceback, WorkerLost, opened, raised, returned
+from mesos_actor.features.calls.shell import results
+from mesos_actor.features.calls.shell.results import RemoteTraceback, opened, raised, returned
 from mesos_actor.features.calls.shell.unpickling import HUGE_BYTES, map_file
 from mesos_actor.features.calls.shell.wire import WorkerSettings
 
@@ -93,20 +93,6 @@ def test_what_cannot_be_pickled_is_left_out_of_an_exception(kind: type[Holds], t
     assert type(found) is kind
     assert found.args[0] == "text" and "lock" in found.args[1]
     assert vars(found) == {"code": 7}
-
-
-def test_a_worker_too_old_for_a_future_as_an_argument_says_so(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    call = pickle.dumps(unpickling.resolve_call)
-    monkeypatch.delattr(unpickling, "resolve_call")  # as in 0.6
-    with pytest.raises(AttributeError) as on_worker:
-        pickle.loads(call)
-    result, _ = raised(on_worker.value, tmp_path / "result", WorkerSettings((3, 11), 1))
-
-    _, error = opened([result])
-
-    assert isinstance(error, WorkerLost) and "a future as an argument needs 0.7" in str(error)
-    own_mistake = AttributeError("'Model' object has no attribute 'resolve_call'")
-    assert type(there_and_back(own_mistake, tmp_path)) is AttributeError
 
 
 def test_the_members_of_a_group_keep_their_classes(tmp_path: Path) -> None:

@@ -48,8 +48,6 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Minimum interval between marking two agents unreachable, so that an operator can intervene when a network fault
     affects many. An agent that answers meanwhile stays. 0 means no limit; otherwise at most one is marked per tenth of
     a ping interval (Mesos: --agent_removal_rate_limit, unset)."""
-    max_outstanding_share_permille: int = 1_000
-    """The largest share of the cluster that one framework's unanswered offers may hold."""
     offer_patience_ms: int = 5_000
     """An offer unanswered for this long is rescinded if another framework is waiting for its resources."""
     first_offer_patience_ms: int = 400

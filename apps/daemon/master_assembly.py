@@ -62,8 +62,8 @@ class TimedCore(SchedulerCore):
     clock.
     """
 
-    def __init__(self, max_outstanding_share_permille: int) -> None:
-        super().__init__(max_outstanding_share_permille)
+    def __init__(self) -> None:
+        super().__init__()
         self.runs = 0
         self.run_times_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
         self.run_durations = Histogram()
@@ -195,7 +195,6 @@ class MasterAssembly:
 
     def _master(self, runtime: Runtime, failures: LeaderFailures) -> Master:
         settings = self.config.master
-        share_permille = settings.max_outstanding_share_permille
         extensions = MASTER_EXTENSIONS
         if self.config.mail_program:
             extensions = (*extensions, Notifier, Mailer)
@@ -209,8 +208,8 @@ class MasterAssembly:
             failures=failures,
         )
         if self.config.http:
-            return MeteredMaster(settings, partial(TimedCore, share_permille), process, extensions)
-        return Master(settings, partial(SchedulerCore, share_permille), process, extensions)
+            return MeteredMaster(settings, TimedCore, process, extensions)
+        return Master(settings, SchedulerCore, process, extensions)
 
     def _page_url(self) -> str:
         scheme = "http" if self.config.http_tls == "off" else "https"

@@ -44,7 +44,6 @@ SWITCHES = ("master.history_max_age_ms", "agent.oversubscription_permille")
 _AT_START = "containerizers get it once, at their start"
 _OF_HEALTH_CHECK = "it is read together with health_check, at the start"
 FIXED = {
-    "master.max_outstanding_share_permille": "without a limit, the scheduler core does not count unanswered offers",
     "agent.container_pids_limit": _AT_START,
     "agent.disk_watch_interval_ms": _AT_START,
     "agent.home_max_bytes": _AT_START,

@@ -64,9 +64,9 @@ def test_a_raised_limit_admits_the_agent_that_was_refused() -> None:
     sim = cluster(agents=1, master={"max_agents": 1})
     sim.run(5)
     sim.add_agent()
-    sim.master.post("master", ApplySettings((("max_agents", 2), ("max_outstanding_share_permille", 1))))
+    sim.master.post("master", ApplySettings((("max_agents", 2), ("max_backups", 1))))
     sim.run(120)
-    assert len(sim.leader.cluster.agents) == 1  # the message had a setting that needs a restart
+    assert len(sim.leader.cluster.agents) == 1  # the message had a setting that the master does not apply
 
     sim.master.post("master", ApplySettings((("max_agents", 2),)))
     sim.until(lambda: len(sim.leader.cluster.agents) == 2, within_s=120)

@@ -1,9 +1,9 @@
 """The module of `SchedulerCore`, the interface through which the master reports events to the scheduler core and gets
 allocations.
 
-The allocation follows Mesos (src/master/allocator/mesos/hierarchical.cpp), with four differences. Freed resources are
+The allocation follows Mesos (src/master/allocator/mesos/hierarchical.cpp), with three differences. Freed resources are
 offered at once, not at the next batch. Users have shares, and past use counts. A framework may declare its demand: it
-then gets offers that fit, and cannot starve. Unanswered offers can be limited.
+then gets offers that fit, and cannot starve.
 """
 
 from __future__ import annotations
@@ -56,14 +56,10 @@ class SchedulerCore:
     after every event that could lead to an offer. Allocated resources count as taken until `recover` returns them or
     their agent is removed. Time and randomness are passed in, and all times are microseconds on the master's clock.
     Nothing that a framework or an agent does makes a method raise.
-
-    Args:
-        max_outstanding_share_permille: The largest dominant share of the cluster that one framework's unanswered offers
-            may hold. Its first offer may be larger. 1,000 means no limit.
     """
 
-    def __init__(self, max_outstanding_share_permille: int = 1_000) -> None:
-        self.state = SchedulingState(max_outstanding_share_permille)
+    def __init__(self) -> None:
+        self.state = SchedulingState()
 
     # -- frameworks
 
@@ -71,7 +67,7 @@ class SchedulerCore:
         """Add an active framework. Resources that it already holds are reported by `add_agent` and `add_used`."""
         state = self.state.frameworks.get(framework)
         if state is None:
-            state = self.state.frameworks[framework] = FrameworkState(self.state.kinds.zero)
+            state = self.state.frameworks[framework] = FrameworkState()
         state.is_known = state.is_active = True
         self.update_framework(framework, roles, suppressed)
 
@@ -263,7 +259,7 @@ class SchedulerCore:
         for job, (_, vector) in released.items():
             self.state.tree.discharge(job, vector)
         for job in released:
-            self.state.answered(job, agent, None)
+            self.state.answered(job, agent)
             self.state.update_job(job)
 
     def set_agent_active(self, agent: AgentId, active: bool) -> None:
@@ -306,7 +302,7 @@ class SchedulerCore:
             if agent in job.pending.offered_counts:
                 job.pending.declined_until_us[agent] = refuse_until_us + DECLINED_US
         if not were_used:
-            self.state.answered(job, agent, vector)
+            self.state.answered(job, agent)
         elif self.state.gatherings.guests:
             Gatherer(self.state).note_end(job, host, vector)
         if refuse_until_us > 0 and role in state.roles:
@@ -332,7 +328,7 @@ class SchedulerCore:
                 claim.load = replace(claim.load, vector=left)
                 claim.is_used = True
             job.refused_hosts.pop(agent, None)
-        self.state.answered(job, agent, vector)
+        self.state.answered(job, agent)
         self.state.update_job(job)
 
     def set_revocable(self, agent: AgentId, revocable: Resources) -> None:

@@ -44,7 +44,6 @@ _WITHHELD_TEXTS = {
     Withheld.EVERY_HOST: "the host has just opened, and the services with every_host start first",
     Withheld.OUTAGE: "the host is back from an outage, and waits a moment for the hosts that were lost with it",
     Withheld.EXCLUSIVE: "an exclusive task has the whole host",
-    Withheld.HOARDING: "with this host, the job's unanswered offers would hold too much of the cluster",
 }
 
 
@@ -138,8 +137,6 @@ class Explainer:
             return _Cause("inactive-agent", "the host is not connected")
         if job.pending is not None and job.pending.is_met:
             return _Cause("demand", "the job has been given all that it asked for")
-        if state.frameworks[job.framework_id].is_full:
-            return _Cause("hoarding", "the job's unanswered offers hold as much of the cluster as they may")
         if not any(host.free_vector):
             return _Cause("taken", f"nothing is free: {_describe_holders(host)}")
 

@@ -88,7 +88,6 @@ def _check_frameworks(state: SchedulingState) -> None:
         assert framework.is_known or framework.jobs, f"{name} is unknown and holds nothing"
         assert framework.is_known or not framework.is_active
         assert framework.roles <= framework.jobs.keys()
-        outstanding = state.kinds.zero
         for role, job in framework.jobs.items():
             jobs.remove(job)
             assert (job.framework_id, job.role) == (name, role)
@@ -97,9 +96,6 @@ def _check_frameworks(state: SchedulingState) -> None:
             is_waiting = job.sort_key is not None and job.pending is not None
             assert (job in state.waiting) == is_waiting
             assert (job in state.undeclared) == (job.sort_key is not None and not is_waiting)
-            for vector in job.unanswered.values():
-                outstanding = tuple(map(add, outstanding, vector))
-        assert outstanding == framework.outstanding, f"{name} has {outstanding} in offers, kept {framework.outstanding}"
     assert not jobs, "jobs of frameworks that do not exist"
     assert state.signatures == Counter(waiting.signature for waiting in state.waiting.values())
     assert state.equals == Counter(state.waiting.values())

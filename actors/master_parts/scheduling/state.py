@@ -59,52 +59,7 @@ class Withheld(enum.StrEnum):
     EXCLUSIVE = "exclusive"
     CLAIMED = "claimed"
     QUOTA = "quota"
-    HOARDING = "hoarding"
     FILTERED = "filtered"
-
-
-class OutstandingOfferLimit:
-    """A limit on the share of the cluster that one framework's unanswered offers may hold, in thousandths of each
-    scalar kind.
-
-    Resources returned on an agent are deducted from unanswered offers first. So if a task ends while an offer on the
-    same agent is outstanding, the framework may temporarily be offered more, but never less.
-    """
-
-    def __init__(self, permille: int) -> None:
-        self._permille = permille
-        self.is_set = permille < 1_000
-
-    def promise(self, state: FrameworkState, job: QueueEntry, agent: AgentId, vector: Vector) -> None:
-        """Count a new offer until it is answered."""
-        before = job.unanswered.get(agent)
-        job.unanswered[agent] = vector if before is None else tuple(map(add, before, vector))
-        state.outstanding = tuple(map(add, state.outstanding, vector))
-
-    def answer(self, state: FrameworkState, job: QueueEntry, agent: AgentId, vector: Vector | None) -> None:
-        """Stop counting `vector` on `agent` (None: everything there), because it was returned or accepted."""
-        before = job.unanswered.pop(agent, None)
-        if before is not None:
-            gone = before if vector is None else tuple(map(min, before, vector))
-            rest = tuple(map(sub, before, gone))
-            if any(rest):
-                job.unanswered[agent] = rest
-            state.outstanding = tuple(map(sub, state.outstanding, gone))
-
-    def is_reached(self, state: FrameworkState, totals: Vector) -> bool:
-        """Whether the framework must answer an offer before it gets another."""
-        return any(state.outstanding) and self._is_above(state.outstanding, totals, 0)
-
-    def forbids(self, state: FrameworkState, vector: Vector, totals: Vector) -> bool:
-        """Whether offering `vector` exceeds the limit. A first offer never does, or large agents would go unused."""
-        return any(state.outstanding) and self._is_above(map(add, state.outstanding, vector), totals, 1)
-
-    def _is_above(self, amounts: Iterable[int], totals: Vector, excess: int) -> bool:
-        return any(
-            amount * 1_000 >= self._permille * total + excess
-            for amount, total in zip(amounts, totals, strict=True)
-            if total > 0
-        )
 
 
 class SchedulingState:
@@ -112,11 +67,10 @@ class SchedulingState:
     them only through `SchedulerCore`.
     """
 
-    def __init__(self, max_outstanding_share_permille: int) -> None:
+    def __init__(self) -> None:
         self.kinds = Kinds()
         self.tree = RoleTree(self.kinds)
         self.filters = FilterBook()
-        self.offer_limit = OutstandingOfferLimit(max_outstanding_share_permille)
         self.hosts: dict[AgentId, Host] = {}
         self.frameworks: dict[FrameworkId, FrameworkState] = {}
         self.open: dict[Host, None] = {}
@@ -218,7 +172,6 @@ class SchedulingState:
             state.is_active
             and job.role in state.roles
             and job.role not in state.suppressed
-            and not state.is_full
             and not (job.pending is not None and job.pending.is_met)
         )
 
@@ -259,9 +212,8 @@ class SchedulingState:
         assert pending is not None
         is_partly_met = (pending.is_gang or len(pending.demands) > 1) and not pending.is_untouched
         has_claim = any(claim.job is job for claim in self.claims.values())
-        has_offers = any(self.frameworks[job.framework_id].outstanding)
         has_peers = any(_may_have_peers(job, demand) for demand in pending.demands)
-        if job.filters or is_partly_met or has_claim or has_offers or has_peers:
+        if job.filters or is_partly_met or has_claim or has_peers:
             return _own_signature(job)
         return self.waiting[job].signature
 
@@ -419,13 +371,7 @@ class SchedulingState:
                     return Withheld.QUOTA
                 bundle = cut
 
-        resources, vector = bundle
-        if self.offer_limit.is_set:
-            state = self.frameworks[job.framework_id]
-            if self.offer_limit.forbids(state, vector, self.totals):
-                state.held_back = True
-                return Withheld.HOARDING
-
+        resources, _ = bundle
         # The size of a cut offer changes without the host's version, so the filters' memory is of no use for it.
         if bundle is not whole:
             return Withheld.FILTERED if job.has_declined(host.agent_id, resources) else bundle
@@ -624,7 +570,7 @@ class SchedulingState:
         """Get or create the job of a framework in a role."""
         state = self.frameworks.get(framework)
         if state is None:
-            state = self.frameworks[framework] = FrameworkState(self.kinds.zero)
+            state = self.frameworks[framework] = FrameworkState()
         job = state.jobs.get(role)
         if job is None:
             job = state.jobs[role] = self.tree.add_job(framework, role)
@@ -777,10 +723,6 @@ class SchedulingState:
             self.add_total(host.total_vector)
             for job, (_, vector) in host.taken.items():
                 self.tree.charge(job, vector)
-        for job in self.tree.jobs():
-            job.unanswered = {agent: vector + more for agent, vector in job.unanswered.items()}
-        for state in self.frameworks.values():
-            state.outstanding += more
         for claim in self.claims.values():
             claim.load = replace(claim.load, vector=claim.load.vector + more)
         if self.book is not None:
@@ -800,9 +742,6 @@ class SchedulingState:
         if self._is_stale:
             self._is_stale = False
             self.tree.refresh(self._shared_totals())
-            if self.offer_limit.is_set:
-                for state in list(self.frameworks.values()):
-                    self._update_is_full(state)
 
     # -- offers and answers
 
@@ -830,29 +769,11 @@ class SchedulingState:
             self.end_wait(job)
             job.pending.cover(host.agent_id, vector, counts)
             self.update_job(job)
-        if self.offer_limit.is_set:
-            state = self.frameworks[job.framework_id]
-            self.offer_limit.promise(state, job, host.agent_id, vector)
-            self._update_is_full(state)
 
-    def answered(self, job: QueueEntry, agent: AgentId, vector: Vector | None) -> None:
-        """Stop counting `vector` on `agent` (None: everything there) as offered: it was returned or accepted."""
+    def answered(self, job: QueueEntry, agent: AgentId) -> None:
+        """Stop counting the job's offers on `agent` against its demand: they were returned or accepted."""
         if job.pending is not None:
             job.pending.uncover(agent)
-        state = self.frameworks.get(job.framework_id)
-        if self.offer_limit.is_set and state is not None:  # None: just removed by an answer in another role
-            self.offer_limit.answer(state, job, agent, vector)
-            if state.held_back:
-                state.held_back = False
-                self.all_dirty = True
-            self._update_is_full(state)
-
-    def _update_is_full(self, state: FrameworkState) -> None:
-        """Recompute whether the framework's unanswered offers have reached the limit."""
-        is_full = self.offer_limit.is_reached(state, self.totals)
-        if is_full != state.is_full:
-            state.is_full = is_full
-            self.update_jobs(state)
 
 
 def _may_have_peers(job: QueueEntry, demand: Demand) -> bool:

@@ -344,7 +344,7 @@ def test_resources_and_attributes_may_lie_in_files(tmp_path: Path) -> None:
         ({"master.offer_timeout": "999w"}, "is longer than ten years"),
         ({"master.offer_timeout_ms": -5}, "is not a duration"),
         ({"master.max_agents": 0}, "is out of range; write a number from 1 to 1000000000"),
-        ({"master.max_outstanding_share_permille": 1_001}, "write a number from 1 to 1000"),
+        ({"agent.oversubscription_permille": 1_001}, "write a number from 0 to 1000"),
         ({"master.offer_timeout": "1s", "master.offer_timeout_ms": 5}, "says offer_timeout_ms a second time"),
         (
             {"agent.update_retry": "1h"},

@@ -9,7 +9,7 @@ from mesos_actor.apps.daemon.master_assembly import TimedCore
 
 
 def test_each_run_gives_one_sample() -> None:
-    core = TimedCore(1_000)
+    core = TimedCore()
     core.allocate(0, random.Random(0))
     core.allocate_all(0, random.Random(0))
 

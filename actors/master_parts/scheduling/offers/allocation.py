@@ -24,9 +24,9 @@ class Refusal(msgspec.Struct, frozen=True, gc=False):
 
     `reason`: `filtered` (it declined), `inactive-agent`, `too-small` (less than the smallest allocatable), `taken`
     (nothing free), `suppressed`, `inactive-framework`, `reserved` (free only for another role), `share` (another
-    framework with a smaller share went first), `hoarding` (its unanswered offers hold too much), `demand` (its offers
-    and launches make up all that it asked for), `quota` (a limit, or the guarantees of other roles), `claimed`
-    (kept for another framework), `gang` (not all of it fits), `priority` (another of its team goes first),
+    framework with a smaller share went first), `demand` (its offers and launches make up all that it asked for),
+    `quota` (a limit, or the guarantees of other roles), `claimed` (kept for another framework),
+    `gang` (not all of it fits), `priority` (another of its team goes first),
     `constraint` (the agent suits none of its demands), `planned` (kept for a planned start), `maintenance` (a task
     would run into it), `port` (a port is taken or closed), `exclusive` (an exclusive task has the host),
     `outlasts` (the host ends before a task's time limit).

@@ -163,7 +163,7 @@ def _visit_all(current: _Run, candidates: list[Host], rng: random.Random) -> lis
     owed = current.owed
     move = state.tree.move
     still_open = state.open
-    has_rules = bool(state.offer_limit.is_set or state.waiting or state.claims or state.borrowers or state.kept_for)
+    has_rules = bool(state.waiting or state.claims or state.borrowers or state.kept_for)
     has_rules |= bool(state.facts.ephemeral_hosts() or state.facts.exclusive_hosts() or state.given_ports)
     may_gather = state.gatherings.may_cut
     for host in candidates:

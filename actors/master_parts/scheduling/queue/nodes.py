@@ -167,8 +167,6 @@ class QueueEntry(Node):
         """Its filters, by agent; changed only by FilterBook."""
         self.pending: PendingDemand | None = None
         """Its declared demand, if any."""
-        self.unanswered: dict[AgentId, Vector] = {}
-        """Resources in its unanswered offers; tracked only if such offers are limited."""
         self.accepts = 0
         """How many offers it has used while it had declared demand."""
         self.has_run = False
@@ -234,8 +232,6 @@ class Filter(msgspec.Struct, eq=False):
 class FrameworkState(msgspec.Struct, eq=False):
     """The scheduler core's state of one framework, which may be an unknown one that holds resources."""
 
-    outstanding: Vector
-    """Resources in its unanswered offers; tracked only if such offers are limited."""
     is_known: bool = False
     is_active: bool = False
     preferences: Preferences = Preferences()
@@ -244,7 +240,3 @@ class FrameworkState(msgspec.Struct, eq=False):
     suppressed: set[Role] = set()
     jobs: dict[Role, QueueEntry] = {}
     """One for each of its roles, and for former ones in which it still holds something."""
-    is_full: bool = False
-    """Whether its unanswered offers have reached the limit."""
-    held_back: bool = False
-    """Whether an agent was withheld because of that limit."""

@@ -27,7 +27,7 @@ class Scene:
     """Each host is a rack of its own."""
 
     def __init__(self, hosts: int) -> None:
-        self.core = SchedulerCore(1_000)
+        self.core = SchedulerCore()
         self.now_us = 0
         for number in range(hosts):
             self.core.add_agent(AgentId(f"a{number}"), HOST, Attributes.parse(f"rack:r{number}"), {})

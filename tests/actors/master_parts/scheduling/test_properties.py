@@ -42,11 +42,9 @@ Key = tuple[FrameworkId, AgentId, Role]
 class Cluster(RuleBasedStateMachine):
     """What a master would know, kept beside what the scheduler core knows."""
 
-    bound_permille = 1_000
-
     def __init__(self) -> None:
         super().__init__()
-        self.scheduling = SchedulerCore(self.bound_permille)
+        self.scheduling = SchedulerCore()
         self.now_us = 0
         self.totals: dict[AgentId, Resources] = {}
         self.held: dict[Key, Resources] = {}
@@ -240,18 +238,12 @@ class Cluster(RuleBasedStateMachine):
         self.filters = [entry for entry in self.filters if not matches(entry[0])]
 
 
-class BoundedCluster(Cluster):
-    bound_permille = 300
-
-
 def sorted_entries(entries: Any) -> Any:
     return sorted(entries, key=lambda entry: (entry.name, entry.role))
 
 
 TestCluster = pytest.mark.slow(Cluster.TestCase)
 TestCluster.settings = settings(max_examples=60, stateful_step_count=40)
-TestBoundedCluster = pytest.mark.slow(BoundedCluster.TestCase)
-TestBoundedCluster.settings = settings(max_examples=40, stateful_step_count=40)
 
 
 @pytest.mark.slow

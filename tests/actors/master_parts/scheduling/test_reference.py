@@ -40,7 +40,7 @@ def _name_of(pool: Host) -> str:
 
 
 class Naive:
-    """The rules of docs/internals/scheduler.md but demand and hoarding, written down in the shortest way."""
+    """The rules of docs/internals/scheduler.md but demand, written down in the shortest way."""
 
     def __init__(self) -> None:
         self.totals: dict[str, Resources] = {}

@@ -1,4 +1,4 @@
-"""Declared demand, the bound on waiting, and the bound on unanswered offers."""
+"""Declared demand, and the bound on waiting."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ SMALL, BIG = "cpus:1;mem:100", "cpus:8;mem:800"
 parse = Resources.parse
 
 
-def cluster(*totals: str, bound_permille: int = 1_000) -> SchedulerCore:
+def cluster(*totals: str) -> SchedulerCore:
     """Agents a1, a2, ... and the framework f1 in `eng`."""
-    core = SchedulerCore(bound_permille)
+    core = SchedulerCore()
     core.add_framework(F1, (ENG,), ())
     for number, total in enumerate(totals, 1):
         core.add_agent(AgentId(f"a{number}"), parse(total), Attributes(), {})
@@ -239,59 +239,8 @@ def test_nobody_whose_demand_fits_waits_for_ever(waiting: int, others: int, rng:
         assert all(number - last[name] <= bound for name in names)
 
 
-def test_unanswered_offers_of_one_framework_are_bounded() -> None:
-    core = cluster(*["cpus:1;mem:32"] * 10, bound_permille=300)
-
-    assert len(run(core)) == 3
-    assert run(core) == []
-    assert {"hoarding"} == {reason for _, reason in reasons(core, F1)}
-
-    core.add_framework(F2, (OPS,), ())
-    assert {F2: len(run(core))} == {F2: 3}
-
-
-def test_an_answer_frees_capacity_for_another_offer() -> None:
-    core = cluster(*["cpus:1;mem:32"] * 10, bound_permille=300)
-    first, second, _ = run(core)
-
-    core.accepted(F1, first.agent_id, ENG, parse("cpus:1;mem:32"))
-    assert len(run(core)) == 1
-    core.recover(F1, second.agent_id, ENG, second.resources, 1_000_000)
-    (offer,) = run(core)
-    assert offer.agent_id != second.agent_id
-    core.add_agent(offer.agent_id, parse("cpus:1;mem:32"), Attributes(), {})
-    assert len(run(core)) == 1
-
-
-def test_an_offer_that_would_pass_the_bound_waits_for_an_answer() -> None:
-    core = cluster("cpus:4", "cpus:4", "cpus:92", bound_permille=50)
-    core.set_agent_active(A3, False)
-    (offer,) = run(core)
-    other = A2 if offer.agent_id == A1 else A1
-    assert [(other, "hoarding")] == [entry for entry in reasons(core, F1) if entry[1] == "hoarding"]
-
-    core.accepted(F1, offer.agent_id, ENG, offer.resources)
-
-    assert [other] == agents(core)
-
-
-def test_the_first_offer_may_pass_the_bound() -> None:
-    core = cluster(BIG, bound_permille=1)
-
-    assert agents(core) == ["a1"]
-
-
-def test_a_cluster_that_grows_frees_capacity() -> None:
-    core = cluster(BIG, BIG, bound_permille=500)
-    assert len(run(core)) == 1
-    core.add_agent(A3, parse("cpus:100;mem:9000;gpus:1"), Attributes(), {})
-    core.set_agent_active(A3, False)
-
-    assert len(run(core)) == 1
-
-
-def test_a_framework_that_goes_while_its_offers_are_full() -> None:
-    core = cluster(BIG, BIG, bound_permille=500)
+def test_a_framework_that_goes_while_it_holds_an_offer() -> None:
+    core = cluster(BIG)
     (offer,) = run(core)
     core.remove_framework(F1)
     core.recover(F1, offer.agent_id, ENG, offer.resources)
@@ -300,19 +249,8 @@ def test_a_framework_that_goes_while_its_offers_are_full() -> None:
     assert run(core) == []
 
 
-def test_one_role_fills_up_while_another_has_declined_everything() -> None:
-    core = cluster(*["cpus:1;mem:32"] * 20, bound_permille=100)
-    while made := run(core):
-        for offer in made:
-            core.recover(F1, offer.agent_id, ENG, offer.resources, 1_000_000)
-    core.update_framework(F1, (ENG, OPS), ())
-
-    assert [offer.role for offer in run(core)] == [OPS, OPS]
-    assert run(core, 2_000_000) == []
-
-
 def test_an_agent_goes_on_which_a_removed_framework_holds_offers_in_two_roles() -> None:
-    core = cluster("cpus:1;cpus(ops):1", "cpus:8", bound_permille=200)
+    core = cluster("cpus:1;cpus(ops):1", "cpus:8")
     core.set_agent_active(A2, False)
     core.update_framework(F1, (ENG, OPS), ())
     assert [offer.role for offer in run(core)] == [ENG, OPS]

@@ -186,12 +186,12 @@ class Code(Struct, frozen=True):
     """An actor's code, as `packing.pack` makes it."""
 
     python: tuple[int, int]
+    archive: bytes
+    """Unused and empty. The previous release requires the field."""
     pickles: bytes
     """The class, then lists of (function or class, the names in its annotations), ending with an empty list."""
     cwd: bytes = b""
     """The working directory of the program."""
-    archive: bytes = b""
-    """Unused and empty. It is still written, because 0.7 requires the field."""
 
 
 class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):

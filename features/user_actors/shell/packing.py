@@ -88,7 +88,7 @@ def _code(kind: type[Actor], files: list[str], cwd: bytes) -> bytes:
         except (pickle.PicklingError, TypeError) as error:
             fix = "pass references as arguments, and create locks, files and connections in the actor"
             raise InvalidInput(f"{kind.__name__}: uses a global that cannot be sent ({error}); {fix}") from None
-    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), file.getvalue(), cwd))
+    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), b"", file.getvalue(), cwd))
     if len(code) > MAX_RECORD_BYTES:
         raise InvalidInput(
             f"{kind.__name__}: has {len(code)} bytes with its globals, and at most "

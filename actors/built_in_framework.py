@@ -13,7 +13,7 @@ from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import PullImage, SampleJob
 from mesos_actor.protocol.messages.jobs import SubmitJob
 from mesos_actor.protocol.messages.scheduler import EditTemplates, Identities, Instruction, RequestStops, Teardown
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, KeptRoom
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, InstanceCapacity
 
 
 class BuiltInFramework(Framework):
@@ -139,7 +139,10 @@ class BuiltInFramework(Framework):
         self._driving().request(request)
 
     def request_demand(
-        self, demands: Iterable[Demand], kept_rooms: Iterable[KeptRoom] = (), identities: Identities | None = None
+        self,
+        demands: Iterable[Demand],
+        kept_rooms: Iterable[InstanceCapacity] = (),
+        identities: Identities | None = None,
     ) -> None:
         """Declare the demand, and also the capacity of instances that are down and the instances' identities. Only a
         submitted service can.

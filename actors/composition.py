@@ -38,7 +38,7 @@ Event = Literal[
     "link_lost",  # the `Node` of a process that is no longer connected
     "allocating",  # none; before the scheduler makes offers
     "allocated",
-    "kept_capacity_declared",  # a service's `FrameworkEntry` and its `KeptRoom`s
+    "kept_capacity_declared",  # a service's `FrameworkEntry` and its `InstanceCapacity`s
     "identities_declared",  # a service's `FrameworkEntry`, whose `identities` have changed
     "tasks_added",  # none; tasks are sent to an agent, or an agent has registered with some
     "tasks_recalled",  # the `AgentEntry`, a page of the tasks that have ended there, and the offset of their times

@@ -78,7 +78,7 @@ from mesos_actor.protocol.messages.values import (
     ExecutorInfo,
     FrameworkInfo,
     GroupVolume,
-    KeptRoom,
+    InstanceCapacity,
     Launch,
     Offer,
     OutputLimit,
@@ -134,7 +134,10 @@ class SchedulingActions(Protocol):
     def reconcile(self, tasks: Mapping[TaskId, AgentId] | None) -> None: ...
     def message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes, direct: bool) -> None: ...
     def request_demand(
-        self, demands: Sequence[Demand], kept_rooms: Sequence[KeptRoom] = (), identities: Identities | None = None
+        self,
+        demands: Sequence[Demand],
+        kept_rooms: Sequence[InstanceCapacity] = (),
+        identities: Identities | None = None,
     ) -> None: ...
     def persist(self, key: str, data: bytes | None) -> None: ...
     def read_file(

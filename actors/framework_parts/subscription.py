@@ -25,7 +25,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Subscribe,
     Suppress,
 )
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, KeptRoom
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, InstanceCapacity
 from mesos_actor.protocol.senders import Sender
 
 CHANGE_REPEAT_US = 2 * SECOND_US
@@ -55,7 +55,7 @@ class RoleRequests:
         self.default_role = Role("*")
         self.suppressed: dict[Role, None] = {}
         self.demands: tuple[Demand, ...] = ()
-        self.kept_rooms: tuple[KeptRoom, ...] = ()
+        self.kept_rooms: tuple[InstanceCapacity, ...] = ()
         self.identities: Identities | None = None
         #: Unconfirmed role (or DEMAND) -> id of the latest request about it.
         self._unconfirmed: dict[Role, OperationId] = {}
@@ -82,7 +82,10 @@ class RoleRequests:
         self.link.send_to_leader(Suppress(self.link.framework_id, roles, self._operation(roles or self._own_roles())))
 
     def request_demand(
-        self, demands: Sequence[Demand], kept_rooms: Sequence[KeptRoom] = (), identities: Identities | None = None
+        self,
+        demands: Sequence[Demand],
+        kept_rooms: Sequence[InstanceCapacity] = (),
+        identities: Identities | None = None,
     ) -> None:
         self.link.check_running()
         wanted = tuple(demands)

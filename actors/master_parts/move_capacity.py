@@ -14,14 +14,14 @@ from mesos_actor.actors.task_ports import port_owner
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, choose_owner, dns_name, possible_owners
 from mesos_actor.protocol.messages.jobs import Progress, is_batch
-from mesos_actor.protocol.messages.operations import MovedRoom, VolumeMove
+from mesos_actor.protocol.messages.operations import MovedCapacity, VolumeMove
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resource, Resources, port_resources, total
 
 
 def capacities_of(
     cluster: ClusterState, tasks: Iterable[TaskEntry], fixed_ports: ranges.Ranges
-) -> tuple[MovedRoom, ...]:
+) -> tuple[MovedCapacity, ...]:
     """Return the capacity of each service among the tasks. It is never more than its tasks have now."""
     capacities: dict[FrameworkId, Resources] = {}
     for task in tasks:
@@ -30,7 +30,7 @@ def capacities_of(
             picked_ports = Resource("ports", ranges=ranges.subtract(capacity.ranges("ports"), fixed_ports))
             capacity = capacity.without(Resources((picked_ports,)).normalized())
             capacities[task.framework_id] = capacities.get(task.framework_id, Resources()) + capacity
-    return tuple(MovedRoom(framework_id, capacity) for framework_id, capacity in capacities.items())
+    return tuple(MovedCapacity(framework_id, capacity) for framework_id, capacity in capacities.items())
 
 
 def ports_on_target(cluster: ClusterState, target: AgentEntry, volume: Resource) -> tuple[ranges.Ranges, ranges.Ranges]:
@@ -124,11 +124,11 @@ def has_capacity(cluster: ClusterState, move: VolumeMove) -> bool:
     return True
 
 
-def capacities_without_tasks(move: VolumeMove, tasks: Sequence[TaskEntry]) -> list[MovedRoom]:
+def capacities_without_tasks(move: VolumeMove, tasks: Sequence[TaskEntry]) -> list[MovedCapacity]:
     """Return the parts of the move's capacity that these tasks do not fill."""
     capacities = []
     for capacity in move.rooms:
         filled = total(task.held_capacity() for task in tasks if task.framework_id == capacity.framework_id)
         if not capacity.resources.error() and (rest := capacity.resources.without(filled)):
-            capacities.append(MovedRoom(capacity.framework_id, rest))
+            capacities.append(MovedCapacity(capacity.framework_id, rest))
     return capacities

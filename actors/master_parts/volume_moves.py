@@ -36,7 +36,7 @@ from mesos_actor.protocol.messages.agents import ShutdownExecutor
 from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.operations import MovePhase, MoveVolume, PollTransfer, TransferReport, VolumeMove
 from mesos_actor.protocol.messages.scheduler import OperationResult, VoluntaryStop
-from mesos_actor.protocol.messages.values import KeptRoom
+from mesos_actor.protocol.messages.values import InstanceCapacity
 from mesos_actor.protocol.ownership import VOLUME_MOVE
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resource
@@ -83,7 +83,7 @@ class VolumeMoves(TermPart):
         operations: ResourceOperations,
         kills: Kills,
         stops: VoluntaryStops,
-        on_kept_capacity: Callable[[Context, FrameworkId, Sequence[KeptRoom]], None],
+        on_kept_capacity: Callable[[Context, FrameworkId, Sequence[InstanceCapacity]], None],
     ) -> None:
         super().__init__(tables)
         self.operations = operations
@@ -91,7 +91,7 @@ class VolumeMoves(TermPart):
         self._stops = stops
         #: each agent that takes part in moves -> their ids
         self._watches: dict[AgentEntry, dict[str, _Watch]] = {}
-        self._capacities: dict[FrameworkId, list[KeptRoom]] = {}
+        self._capacities: dict[FrameworkId, list[InstanceCapacity]] = {}
         self._on_kept_capacity = on_kept_capacity
 
     @on_event("moves_changed")
@@ -264,14 +264,14 @@ class VolumeMoves(TermPart):
 
     def _keep_capacity(self, ctx: Context) -> None:
         """Keep the services' capacity on the targets, until their tasks are there."""
-        capacities: dict[FrameworkId, list[KeptRoom]] = {}
+        capacities: dict[FrameworkId, list[InstanceCapacity]] = {}
         for agent, watches in self._watches.items():
             for move in agent.moves if self.cluster.agents.get(agent.agent_id) is agent else ():
                 is_stalled = move.move_id in watches and ctx.now_us - watches[move.move_id].heard_us > START_US
                 if move.is_source or is_stalled:
                     continue
                 for capacity in capacities_without_tasks(move, _tasks_of(agent, move)):
-                    kept = KeptRoom(agent.agent_id, capacity.resources, is_due=not move.is_locked)
+                    kept = InstanceCapacity(agent.agent_id, capacity.resources, is_due=not move.is_locked)
                     if capacity.framework_id in self.cluster.services:
                         capacities.setdefault(capacity.framework_id, []).append(kept)
 

@@ -21,9 +21,9 @@ from mesos_actor.features.user_actors.frames import (
     REPLIES,
     Locate,
     Location,
-    OrderResult,
     Outcome,
     Printed,
+    RequestResult,
     Spawn,
     SupervisorRequest,
 )
@@ -322,7 +322,7 @@ class ClientActor(CallbackActor):
             for operation_id in self._pending:
                 self._send(ctx, operation_id)
             return
-        answer = msgspec.json.decode(result.data, type=OrderResult)
+        answer = msgspec.json.decode(result.data, type=RequestResult)
         for printed in answer.output:
             self.call(ctx, "on_printed", printed)
         self._end_request(ctx, result.operation_id, answer.locations)

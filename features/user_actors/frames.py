@@ -315,7 +315,7 @@ class Printed(Struct, frozen=True, tag=True):
     stderr: Blob
 
 
-class OrderResult(Struct, frozen=True):
+class RequestResult(Struct, frozen=True):
     """The supervisor's answer to a program's request, with the output that was kept for its `owner`."""
 
     locations: list[Location]

@@ -122,7 +122,7 @@ class ActorSupervisor(BuiltInFramework):
         else:
             self._used_s = self.now_s
             output = [] if isinstance(request, frames.Spawn) else self.directory.take_output(request.owner)
-            self.answer(instruction, data=msgspec.json.encode(frames.OrderResult(locations, output)))
+            self.answer(instruction, data=msgspec.json.encode(frames.RequestResult(locations, output)))
             if not isinstance(request, frames.Locate):
                 self.set_timer("act", 0)
 

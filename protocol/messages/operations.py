@@ -34,7 +34,7 @@ MovePhase = Literal["sending", "sent", "receiving", "received", "arrived"]
 ByteCount = Annotated[int, msgspec.Meta(ge=0)]
 
 
-class MovedRoom(Value, frozen=True):
+class MovedCapacity(Value, frozen=True):
     """The capacity that is kept for a service on the host to which a volume of its tasks is moving."""
 
     framework_id: Id[FrameworkId]
@@ -51,7 +51,7 @@ class VolumeMove(Value, frozen=True):
     source: Id[AgentId]
     target: Id[AgentId]
     phase: MovePhase
-    rooms: Few[MovedRoom] = ()
+    rooms: Few[MovedCapacity] = ()
 
     @property
     def is_source(self) -> bool:

@@ -28,12 +28,12 @@ from mesos_actor.protocol.messages.values import (
     Filters,
     FrameworkInfo,
     InstanceEnd,
-    KeptRoom,
     Launch,
     NamedPort,
     Offer,
     Status,
 )
+from mesos_actor.protocol.messages.values.capacity import InstanceCapacity
 from mesos_actor.protocol.resources.bundle import Resources
 
 EXPIRED = "Framework has been removed: it was disconnected for longer than its failover timeout"
@@ -167,7 +167,7 @@ class RequestDemand(Message, frozen=True):
     framework_id: Id[FrameworkId]
     demands: Few[Demand] = ()
     operation_id: Id[OperationId] = OperationId("")
-    kept_rooms: Many[KeptRoom] = ()
+    kept_rooms: Many[InstanceCapacity] = ()
     """Replaces the capacity that is kept for the instances of a submitted service. Ignored for other frameworks."""
     identities: Identities | None = None
     """Those of a submitted service with volumes. Ignored for other frameworks."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesos_actor.features.jobs.service.instances import Copy
+from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.service.state import ServiceState, part_of
 from mesos_actor.features.jobs.service.version import MAIN
@@ -99,7 +99,7 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
                 f"{task_id} is stopped with {left} ready instances left; the minimum is {state.spec.minimum}"
             )
 
-    def _may_serve(self, framework_id: FrameworkId, instance: Copy) -> bool:
+    def _may_serve(self, framework_id: FrameworkId, instance: ServiceInstance) -> bool:
         keys = [
             (framework_id, member.task_id)
             for member in (instance, instance.successor, instance.predecessor)

@@ -41,7 +41,7 @@ from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.report.sums import TaskSums
 from mesos_actor.features.jobs.service import autoscaler, probe_task
 from mesos_actor.features.jobs.service.desired import Revision
-from mesos_actor.features.jobs.service.instances import Copy, Desired, Former, Trial
+from mesos_actor.features.jobs.service.instances import Desired, Former, ServiceInstance, Trial
 from mesos_actor.features.jobs.service.scheduler import _SlowStop
 from mesos_actor.features.jobs.specs.cron import CronTiming
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
@@ -108,7 +108,7 @@ JOBS = (
     InstanceRecord,
     Cursor,
     Run,
-    Copy,
+    ServiceInstance,
     Desired,
     Former,
     Trial,
@@ -167,16 +167,11 @@ def broken(frozen: Interface, now: Interface, retired: Collection[str] = ()) -> 
 # -- messages and records ---------------------------------------------------------------------------------------------
 
 
-def _frozen_name(cls: type) -> str:
-    """A class may be renamed, since only its tag is encoded. The tag is compared as one of its traits."""
-    return {"StoredJob": "Job"}.get(cls.__name__, cls.__name__)
-
-
 def owner_of(cls: type) -> str:
     """With the source folder or the feature, since several have a `Request`."""
     if cls.__module__ == instructions.__name__:
         return f"instructions.{cls.__name__}"
-    return f"{cls.__module__.replace('features.', '').split('.')[1]}.{_frozen_name(cls)}"
+    return f"{cls.__module__.replace('features.', '').split('.')[1]}.{cls.__name__}"
 
 
 def _shapes(kind: Any, found: list[Any]) -> list[str]:
@@ -184,7 +179,7 @@ def _shapes(kind: Any, found: list[Any]) -> list[str]:
     match kind:
         case kinds.StructType() | kinds.NamedTupleType():
             found.append(kind)
-            return [_frozen_name(kind.cls)]
+            return [kind.cls.__name__]
         case kinds.Metadata():
             return _shapes(kind.type, found)
         case kinds.UnionType():

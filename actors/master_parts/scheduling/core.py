@@ -33,7 +33,7 @@ from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.messages.values import Demand, KeptRoom, Task
+from mesos_actor.protocol.messages.values import Demand, InstanceCapacity, Task
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.resources.ranges import Ranges
 
@@ -152,12 +152,12 @@ class SchedulerCore:
         workers.has_driver = has_driver
         self.state.update_job(workers)
 
-    def keep_capacity(self, framework: FrameworkId, capacities: Sequence[KeptRoom]) -> None:
+    def keep_capacity(self, framework: FrameworkId, capacities: Sequence[InstanceCapacity]) -> None:
         """Keep exactly this capacity for a service, in its role (kept_capacity.py)."""
         for job in filter(self.state.may_keep_capacity, self._jobs_in(framework, ())[:1]):
             self.state.kept.replace(job, capacities)
 
-    def keep_further_capacity(self, framework: FrameworkId, capacity: KeptRoom) -> None:
+    def keep_further_capacity(self, framework: FrameworkId, capacity: InstanceCapacity) -> None:
         """Keep further capacity for a service, until the next call of `keep_capacity`."""
         for job in filter(self.state.may_keep_capacity, self._jobs_in(framework, ())[:1]):
             self.state.kept.add(job, capacity)

@@ -21,7 +21,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.role_tree import RoleTree
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds
 from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.values import KeptRoom
+from mesos_actor.protocol.messages.values import InstanceCapacity
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.resources.ranges import Ranges
@@ -99,7 +99,7 @@ class KeptCapacity:
 
     # -- what is to be kept
 
-    def replace(self, job: QueueEntry, capacities: Iterable[KeptRoom]) -> None:
+    def replace(self, job: QueueEntry, capacities: Iterable[InstanceCapacity]) -> None:
         """Keep exactly this capacity for the job."""
         wishes: dict[AgentId, Keeping] = {}
         for capacity in capacities:
@@ -118,7 +118,7 @@ class KeptCapacity:
             self._insert(job, agent_id, keeping)
             self.fill(agent_id, job)
 
-    def add(self, job: QueueEntry, capacity: KeptRoom) -> None:
+    def add(self, job: QueueEntry, capacity: InstanceCapacity) -> None:
         """Keep further capacity for the job. It is filled when the ended task's own resources have come back."""
         if capacity.agent_id not in self.of(job):
             self._insert(job, capacity.agent_id, Keeping())
@@ -234,7 +234,7 @@ class KeptCapacity:
         return False
 
 
-def _add_capacity(keeping: Keeping, capacity: KeptRoom) -> None:
+def _add_capacity(keeping: Keeping, capacity: InstanceCapacity) -> None:
     if capacity.is_due:
         keeping.due += capacity.resources
     else:

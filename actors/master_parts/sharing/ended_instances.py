@@ -20,7 +20,7 @@ from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import FrameworkId, TaskId, is_sidecar
-from mesos_actor.protocol.messages.values import KeptRoom
+from mesos_actor.protocol.messages.values import InstanceCapacity
 from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
 from mesos_actor.protocol.task_state import TaskState
 
@@ -35,16 +35,16 @@ MAX_CHECKS = 120
 
 
 class _End(msgspec.Struct):
-    capacity: KeptRoom
+    capacity: InstanceCapacity
     checks: int = 0
     checks_since_heard: int = 0
 
 
 class _Service(msgspec.Struct):
-    declared: Sequence[KeptRoom] = ()
+    declared: Sequence[InstanceCapacity] = ()
     declared_ends: set[TaskId] = set()
     ends: dict[TaskEntry, _End] = {}
-    moving: Sequence[KeptRoom] = ()
+    moving: Sequence[InstanceCapacity] = ()
 
 
 class EndedInstances(TermPart):
@@ -69,13 +69,15 @@ class EndedInstances(TermPart):
         if _main_task_of(task) in service.declared_ends:
             return
 
-        capacity = KeptRoom(task.agent_id, task.held_capacity())
+        capacity = InstanceCapacity(task.agent_id, task.held_capacity())
         service.ends[task] = _End(capacity)
         self._has_ends = True
         self.scheduling.keep_further_capacity(task.framework_id, capacity)
 
     @on_event("kept_capacity_declared")
-    def use_declared_capacity(self, _ctx: Context, framework: FrameworkEntry, capacities: Sequence[KeptRoom]) -> None:
+    def use_declared_capacity(
+        self, _ctx: Context, framework: FrameworkEntry, capacities: Sequence[InstanceCapacity]
+    ) -> None:
         """Keep the capacity that the scheduler has declared, in place of that of the ends that it has acknowledged."""
         service = self._services.setdefault(framework.framework_id, _Service())
         service.declared = [capacity for capacity in capacities if not capacity.resources.error()]
@@ -85,7 +87,7 @@ class EndedInstances(TermPart):
                 del service.ends[task]
         self._apply(framework.framework_id, service)
 
-    def keep_for_moves(self, ctx: Context, framework_id: FrameworkId, capacities: Sequence[KeptRoom]) -> None:
+    def keep_for_moves(self, ctx: Context, framework_id: FrameworkId, capacities: Sequence[InstanceCapacity]) -> None:
         """Keep this capacity too, on the hosts to which the service's volumes are moving."""
         service = self._services.setdefault(framework_id, _Service())
         service.moving = capacities

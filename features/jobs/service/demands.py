@@ -1,8 +1,9 @@
 """A service's demands to the master: offers for its missing instances, and kept capacity for those that are down. Pure.
 
-An instance that has run owns its capacity (instances.py: `OwnRoom`), and its next task is a **replacement**, which goes
-before the queue. So does the successor of a running instance. A new or added instance waits its turn. A service that
-scales by itself has these rights only for its minimum, since its further instances take what capacity there is.
+An instance that has run owns its capacity (instances.py: `OwnCapacity`), and its next task is a **replacement**, which
+goes before the queue. So does the successor of a running instance. A new or added instance waits its turn. A service
+that scales by itself has these rights only for its minimum, since its further instances take what capacity there
+is.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ from msgspec.structs import replace
 from mesos_actor.actors.constraints import Constraint, Operator, parse_constraint
 from mesos_actor.features.jobs.scoring import EXTRA_CANDIDATES
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.instances import Copy
+from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.state import Missing
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.protocol.ids import AgentId, Role, TaskId
-from mesos_actor.protocol.messages.values import Demand, KeptRoom
+from mesos_actor.protocol.messages.values import Demand, InstanceCapacity
 from mesos_actor.protocol.resources.bundle import Resources, port_resources
 
 MAX_DEMAND_HOMES = 10
@@ -51,7 +52,7 @@ class ServiceDemands:
         self._watched = state.watched()
         self._owners = self._find_owners()
 
-    def _find_owners(self) -> dict[int, Copy]:
+    def _find_owners(self) -> dict[int, ServiceInstance]:
         """The slots without a task that are owed their next one."""
         state = self._state
         empty = [instance for instance in self._watched if not instance.task_id]
@@ -79,7 +80,7 @@ class ServiceDemands:
         ]
         return {instance.index: instance for instance in (*waiting, *owed)}
 
-    def kept_capacity(self, missing: Sequence[Missing]) -> list[KeptRoom]:
+    def kept_capacity(self, missing: Sequence[Missing]) -> list[InstanceCapacity]:
         """Return the capacity that the master is to keep. That of the `missing` instances is due."""
         state = self._state
         moving = []
@@ -99,14 +100,16 @@ class ServiceDemands:
             capacity = instance.room
             if capacity is not None and capacity.agent_id and capacity.agent_id not in state.draining:
                 resources = state.earned_size(instance) + port_resources(capacity.ports)
-                capacities.append(KeptRoom(capacity.agent_id, resources, instance.index in due, capacity.ended_task))
+                capacities.append(
+                    InstanceCapacity(capacity.agent_id, resources, instance.index in due, capacity.ended_task)
+                )
 
         for instance in state.outdated() if state.spec.uses_volumes else ():
             if (growth := state.growth_of(instance)) is not None:
-                capacities.append(KeptRoom(growth.agent_id, growth.resources, instance.index in due))
+                capacities.append(InstanceCapacity(growth.agent_id, growth.resources, instance.index in due))
         return [*capacities, *self._capacity_for_rollback()]
 
-    def _capacity_for_rollback(self) -> Iterator[KeptRoom]:
+    def _capacity_for_rollback(self) -> Iterator[InstanceCapacity]:
         """Yield the capacity to keep for a rollback. While a stop-first update to a smaller version may still fail, the
         rest of each instance's old capacity is kept.
         """
@@ -126,7 +129,7 @@ class ServiceDemands:
             rest = ports if is_new else Resources()
             rest += state.kept_for_rollback(instance)
             if rest:
-                yield KeptRoom(holder.agent_id, rest)
+                yield InstanceCapacity(holder.agent_id, rest)
 
     def demands(
         self, groups: Sequence[Missing], refused: Container[int] = ()
@@ -145,7 +148,7 @@ class ServiceDemands:
                     found.append((replace(demand, spare=spare), constraints))
         return sorted(found, key=lambda pair: not pair[0].is_replacement)
 
-    def _is_replacement(self, instance: Copy) -> bool:
+    def _is_replacement(self, instance: ServiceInstance) -> bool:
         # Until the service has become smaller, it would only lose the capacity again before the next successor is
         # healthy.
         was_preempted = instance.successor is not None and instance.successor.was_preempted
@@ -156,7 +159,7 @@ class ServiceDemands:
         return instance.successor is None or self._state.now_us >= self._state.successors_queue_until_us()
 
     def _demands_of(
-        self, version: Version, instances: list[Copy], *, is_replacement: bool
+        self, version: Version, instances: list[ServiceInstance], *, is_replacement: bool
     ) -> Iterator[tuple[Demand, Sequence[Constraint]]]:
         """The demands for these instances of one version. An instance with a volume asks only for the host of that
         volume. An instance that may not create its volume yet would decline every host, so it asks only for free
@@ -194,7 +197,7 @@ class ServiceDemands:
             yield self._with_peers(demand, version, instances, self._absent_peers(unnamed_homes)), constraints
 
     def _with_peers(
-        self, demand: Demand, version: Version, instances: list[Copy], absent: tuple[AgentId, ...]
+        self, demand: Demand, version: Version, instances: list[ServiceInstance], absent: tuple[AgentId, ...]
     ) -> Demand:
         """Tell the master which running tasks and `absent` instances count for relations, as in `InstanceCounts`.
 

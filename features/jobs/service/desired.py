@@ -14,7 +14,14 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Operator
 from mesos_actor.features.jobs.scoring import SPREAD
-from mesos_actor.features.jobs.service.instances import Copy, ServiceInstances, Successor, Trial, is_over, is_ready
+from mesos_actor.features.jobs.service.instances import (
+    ServiceInstance,
+    ServiceInstances,
+    Successor,
+    Trial,
+    is_over,
+    is_ready,
+)
 from mesos_actor.features.jobs.service.version import MAIN, Version
 from mesos_actor.features.jobs.specs.fields import MAX_SERVICE_INSTANCES
 from mesos_actor.features.jobs.specs.services import STOP_FIRST, ServiceSpec
@@ -95,7 +102,7 @@ class DesiredService(ServiceInstances):
             self._check_minimum(spec)
         return Version(known.number, spec)
 
-    def can_edit(self, instance: Copy, version: Version) -> bool:
+    def can_edit(self, instance: ServiceInstance, version: Version) -> bool:
         """Whether the slot's task can get to this version while it runs (template_edits.py)."""
         if not is_ready(instance) or instance.is_stale or not version.editable_texts():
             return False
@@ -350,7 +357,7 @@ class DesiredService(ServiceInstances):
 
         index = int(found[1])
         generation = int(found[2])
-        if index >= MAX_SERVICE_INSTANCES or generation <= self.instances.get(index, Copy(index)).generation:
+        if index >= MAX_SERVICE_INSTANCES or generation <= self.instances.get(index, ServiceInstance(index)).generation:
             return
         if index not in self.members:  # it was scaled up; new slots get the lowest free numbers
             self._change_service(replace(self.spec, instances=len(self.members.union(range(index + 1)))))
@@ -377,7 +384,7 @@ class DesiredService(ServiceInstances):
             self.former = Version(self.former.number, self.former.with_service_of(spec))
         self._resize()
 
-    def staying(self, spec: ServiceSpec) -> list[Copy]:
+    def staying(self, spec: ServiceSpec) -> list[ServiceInstance]:
         """The wanted slots that remain if `spec` is applied."""
         slots = self.slots()
         if spec.every_host:
@@ -399,12 +406,12 @@ class DesiredService(ServiceInstances):
     def _may_choose_instances(self, spec: ServiceSpec) -> bool:
         return spec.scale_down == SPREAD and not spec.volumes and (spec.placement == SPREAD or bool(self.loads))
 
-    def _busiest_first(self, instances: Iterable[Copy]) -> list[Copy]:
+    def _busiest_first(self, instances: Iterable[ServiceInstance]) -> list[ServiceInstance]:
         """Sort instances by their load, the highest first. An instance whose load is not known may be busy. Instances
         with equal loads are spread, and with GROUP_BY all are.
         """
 
-        def idleness(instance: Copy) -> float:
+        def idleness(instance: ServiceInstance) -> float:
             return -self.loads.get(instance.task_id, math.inf)
 
         spread = self._spread(sorted(instances, key=idleness))
@@ -412,7 +419,7 @@ class DesiredService(ServiceInstances):
             return spread
         return sorted(spread, key=idleness)
 
-    def _spread(self, instances: Iterable[Copy]) -> list[Copy]:
+    def _spread(self, instances: Iterable[ServiceInstance]) -> list[ServiceInstance]:
         """Order instances so that every prefix is spread: zones take turns, and within a zone its hosts do."""
         names = ["zone", *(rule.name for rule in self.wanted.constraints if rule.operator is Operator.GROUP_BY)]
         turns: Counter[object] = Counter()
@@ -440,7 +447,7 @@ class DesiredService(ServiceInstances):
 
         last = max(chosen, default=0)
         for index in sorted(chosen | self.instances.keys()):
-            instance = self.instances.setdefault(index, Copy(index, version=self.version))
+            instance = self.instances.setdefault(index, ServiceInstance(index, version=self.version))
             before = _settings_of(instance)
             instance.is_skipped = index < last and index not in chosen
             if index in chosen and not instance.task_id and (index not in staying or not instance.generation):
@@ -464,7 +471,7 @@ class DesiredService(ServiceInstances):
         """Retry at once the instances that are in back-off, were abandoned, or belong to a stopped update."""
         self._retry_now(self.instances.values())
 
-    def _retry_now(self, instances: Iterable[Copy]) -> None:
+    def _retry_now(self, instances: Iterable[ServiceInstance]) -> None:
         self.trial = replace(self.trial, failures=0, not_before_us=0, stopped="", since_us=0, setbacks=0, failure="")
         self._persist_trial()
         for instance in instances:
@@ -480,7 +487,7 @@ class DesiredService(ServiceInstances):
         self._check_minimum(self.spec)
         self.make_stale(self.instances.values())
 
-    def make_stale(self, instances: Iterable[Copy]) -> None:
+    def make_stale(self, instances: Iterable[ServiceInstance]) -> None:
         """Like `restart`, for some slots. If the minimum forbids that, the restart fails at its deadline."""
         self.trial = replace(self.trial, most_healthy=0, ready_before=self.ready, is_rollback=False, excused=())
         for instance in instances:
@@ -498,7 +505,7 @@ class DesiredService(ServiceInstances):
         self._persist_trial()
 
 
-def _settings_of(instance: Copy) -> tuple[object, ...]:
+def _settings_of(instance: ServiceInstance) -> tuple[object, ...]:
     """What a change of the number of instances may change in a slot."""
     return instance.is_skipped, instance.version, instance.failures, instance.not_before_us, instance.room
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from mesos_actor.features.jobs.service.instances import Copy, OwnRoom, is_over, is_ready, move_task
+from mesos_actor.features.jobs.service.instances import OwnCapacity, ServiceInstance, is_over, is_ready, move_task
 from mesos_actor.features.jobs.service.state import Missing, ServiceState, part_of
 from mesos_actor.features.jobs.service.version import MAIN
 from mesos_actor.features.jobs.specs.services import ServiceSpec
@@ -50,7 +50,7 @@ class MovableService(ServiceState):
             *((predecessor.task_id, predecessor.agent_id) for predecessor in self.moving.values()),
         ]
 
-    def stranded(self) -> list[Copy]:
+    def stranded(self) -> list[ServiceInstance]:
         """The tasks on draining agents for which no replacement has been placed."""
         if not self.draining or self.spec.every_host:
             return []
@@ -81,12 +81,12 @@ class MovableService(ServiceState):
             return []
         return [Missing(self.version_for(seekers[0]), seekers[:1], self._launch)]
 
-    def note_capacity(self, instance: Copy, agent_id: AgentId) -> None:
+    def note_capacity(self, instance: ServiceInstance, agent_id: AgentId) -> None:
         """Record that an offer has shown capacity for a `stop-first` instance. That capacity is kept while the instance
         stops.
         """
         self.task_with_capacity = instance.task_id
-        instance.room = OwnRoom(agent_id)
+        instance.room = OwnCapacity(agent_id)
         self._persist(instance)
 
     def _step(self, now_us: int) -> None:
@@ -113,7 +113,7 @@ class MovableService(ServiceState):
             if instance.agent_id in self.draining:
                 self._kill_task(instance)
 
-    def _settle_predecessor(self, predecessor: Copy, now_us: int) -> None:
+    def _settle_predecessor(self, predecessor: ServiceInstance, now_us: int) -> None:
         """Kill a predecessor that is no longer needed, or return it to its slot if the drain was cancelled."""
         instance = self.instances[predecessor.index]
         is_useless = predecessor.index not in self.members or not predecessor.running_since_us
@@ -126,14 +126,14 @@ class MovableService(ServiceState):
             self.by_task[instance.task_id] = instance
             self._persist(instance)
 
-    def _vacate(self, instance: Copy, now_us: int) -> None:
+    def _vacate(self, instance: ServiceInstance, now_us: int) -> None:
         if not is_ready(instance):
             if self.replaces_first() or (self._must_go(instance) and self._may_evict(instance)):
                 self._kill_task(instance)
         elif instance.predecessor is None and self.replaces_first():
-            predecessor = Copy(instance.index, not_before_us=now_us + PLACEMENT_US)
+            predecessor = ServiceInstance(instance.index, not_before_us=now_us + PLACEMENT_US)
             instance.predecessor = predecessor
-            instance.room = OwnRoom(was_drained=True)
+            instance.room = OwnCapacity(was_drained=True)
             instance.failures = self.failures(instance, now_us)
             move_task(instance, predecessor)
             del self.by_task[predecessor.task_id]
@@ -162,19 +162,19 @@ class MovableService(ServiceState):
             else:
                 self._kill_predecessor(leaver)
 
-    def _may_evict(self, instance: Copy) -> bool:
+    def _may_evict(self, instance: ServiceInstance) -> bool:
         return self._is_down(instance) or self.may_stop(VoluntaryStop(instance.task_id, self.spec.drain_minimum))
 
-    def _must_go(self, instance: Copy) -> bool:
+    def _must_go(self, instance: ServiceInstance) -> bool:
         return instance.agent_id in self.draining and (
             self.draining[instance.agent_id] or instance.task_id == self.task_with_capacity
         )
 
-    def _kill_predecessor(self, predecessor: Copy) -> None:
+    def _kill_predecessor(self, predecessor: ServiceInstance) -> None:
         self._forget_predecessor(predecessor)
         self._remove_and_kill(self.instances[predecessor.index], predecessor.task_id, predecessor.agent_id)
 
-    def _forget_predecessor(self, predecessor: Copy) -> None:
+    def _forget_predecessor(self, predecessor: ServiceInstance) -> None:
         del self.moving[predecessor.task_id]
         self.instances[predecessor.index].predecessor = None
         self._persist(self.instances[predecessor.index])

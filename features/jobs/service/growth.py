@@ -2,7 +2,7 @@
 instance there. Pure.
 
 The service asks for an offer of the difference, so quotas and turns apply as to any replacement. What was offered is
-then kept as `Copy.growth`, until the instance's next task is launched.
+then kept as `ServiceInstance.growth`, until the instance's next task is launched.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import NamedTuple
 from mesos_actor.actors.constraints import Constraint, first_unmet, parse_constraint
 from mesos_actor.features.jobs.placement import fill
 from mesos_actor.features.jobs.service.demands import MAX_DEMAND_HOMES
-from mesos_actor.features.jobs.service.instances import Copy, Growth
+from mesos_actor.features.jobs.service.instances import Growth, ServiceInstance
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.values import Demand, Offer
@@ -26,7 +26,7 @@ suits them.
 
 
 class _Need(NamedTuple):
-    instance: Copy
+    instance: ServiceInstance
     scalars: Resources
     fixed_ports: list[int]
     picked_ports: int
@@ -51,7 +51,7 @@ class GrowingInstances:
         """Call this before each step of the update."""
         self._needs = []
 
-    def require_for(self, instance: Copy) -> str:
+    def require_for(self, instance: ServiceInstance) -> str:
         """Ask for the capacity that the instance lacks for the new version. Returns what is awaited; empty if nothing
         is."""
         state = self._state
@@ -74,7 +74,7 @@ class GrowingInstances:
             "version; free up capacity there, let that host take tasks if it takes none, or move the volume"
         )
 
-    def _need_of(self, instance: Copy) -> _Need | None:
+    def _need_of(self, instance: ServiceInstance) -> _Need | None:
         new = self._state.wanted
         old = self._state.version_for(instance)
         scalars = new.resources.without(instance.last_size or old.resources)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from mesos_actor.features.jobs.service.instances import Copy
+from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId
@@ -57,7 +57,7 @@ class ImagePulls:
         self._earlier = self._pulls
         self._pulls = {}
 
-    def require_for(self, instance: Copy) -> str:
+    def require_for(self, instance: ServiceInstance) -> str:
         """Ask for the new images on the instance's host. Returns what is still awaited; empty if nothing is."""
         awaited = ""
         for image in self._new_images(instance):
@@ -68,7 +68,7 @@ class ImagePulls:
                 awaited = pull.error or f"the host of {instance.task_id} is {activity}"
         return awaited
 
-    def _new_images(self, instance: Copy) -> list[_Image]:
+    def _new_images(self, instance: ServiceInstance) -> list[_Image]:
         running = self._state.version_for(instance)
         held = []
         if running.number == instance.version:

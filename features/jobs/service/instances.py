@@ -88,7 +88,7 @@ class Successor(msgspec.Struct, array_like=True):
     """Whether an earlier successor in this slot was preempted, and the service has not given up an instance since."""
 
 
-class OwnRoom(msgspec.Struct, array_like=True):
+class OwnCapacity(msgspec.Struct, array_like=True):
     """A slot's claim to the capacity of its last task, by which the service's next task there goes before the queue."""
 
     agent_id: AgentId = AgentId("")
@@ -120,7 +120,7 @@ class Spot(NamedTuple):
     """The values of its PORT0, PORT1, ..."""
 
 
-class Copy(msgspec.Struct, array_like=True):
+class ServiceInstance(msgspec.Struct, array_like=True):
     """The persisted record of one instance of a service: a numbered slot that holds one task. `task_id` is empty while
     the slot has no task.
     """
@@ -146,20 +146,20 @@ class Copy(msgspec.Struct, array_like=True):
     is_stale: bool = False
     """Whether the task must be replaced although it has the desired version."""
     successor: Successor | None = None
-    predecessor: Copy | None = None
+    predecessor: ServiceInstance | None = None
     """The slot's former task, which runs on a draining agent until it is replaced (drain.py)."""
     unready_parts: tuple[str, ...] = ()
     """The sidecars that are not ready, by name, and MAIN. `running_since_us` starts when none is left."""
     is_skipped: bool = False
     """Scaling down has chosen this slot. The wanted slots are the first `instances` that are not skipped."""
-    room: OwnRoom | None = None
+    room: OwnCapacity | None = None
     """The slot's claim to the capacity of its last task; None until a task of the slot has ended or been moved."""
     size: Resources = Resources()
     """The scalars that the slot has really been given: for its last task or, in an update, for the one before."""
     last_size: Resources = Resources()
     """The scalars of its last task."""
     is_host_ephemeral: bool = False
-    away: Copy | None = None
+    away: ServiceInstance | None = None
     """The slot's task on an unreachable host, until another has started. The host may return with it (returns.py)."""
     used_volumes: tuple[str, ...] = ()
     """The ids of the slot's own volumes that may hold data."""
@@ -177,12 +177,12 @@ class Copy(msgspec.Struct, array_like=True):
     """A task that was sent new templates and has not confirmed them, so that its files may be those of any version."""
 
 
-def is_ready(instance: Copy) -> bool:
+def is_ready(instance: ServiceInstance) -> bool:
     """Whether the slot's own task and its sidecars pass their checks, and are meant to go on."""
     return bool(instance.running_since_us) and not instance.ending
 
 
-def move_task(source: Copy, target: Copy) -> None:
+def move_task(source: ServiceInstance, target: ServiceInstance) -> None:
     """Move the task of `source` to the empty `target`."""
     target.version = source.version
     for field in ("task_id", "agent_id", "running_since_us", "ports", "is_stale", "unready_parts", "is_host_ephemeral"):
@@ -191,20 +191,20 @@ def move_task(source: Copy, target: Copy) -> None:
         setattr(source, field, empty)
 
 
-def holder_of(instance: Copy, task_id: TaskId) -> Copy | Successor:
+def holder_of(instance: ServiceInstance, task_id: TaskId) -> ServiceInstance | Successor:
     """Return the record that has this task of the slot: its successor, or the slot itself."""
     if instance.successor is not None and instance.successor.task_id == task_id:
         return instance.successor
     return instance
 
 
-def _serves(instance: Copy) -> bool:
+def _serves(instance: ServiceInstance) -> bool:
     return is_ready(instance) or any(
         holder and holder.running_since_us for holder in (instance.successor, instance.predecessor)
     )
 
 
-def _uptime_us(instance: Copy, now_us: int) -> int:
+def _uptime_us(instance: ServiceInstance, now_us: int) -> int:
     if not instance.running_since_us:
         return 0
     return now_us - instance.running_since_us
@@ -292,13 +292,13 @@ class ServiceInstances:
             self.former = Version(former.version, former.spec)
 
         #: index -> slot. Slots beyond `instances` are retained, so that no task id is ever used twice.
-        self.instances: dict[int, Copy] = {}
+        self.instances: dict[int, ServiceInstance] = {}
         #: Task or successor -> its slot.
-        self.by_task: dict[TaskId, Copy] = {}
+        self.by_task: dict[TaskId, ServiceInstance] = {}
         #: Task that is being killed -> the slot that it has left.
-        self.leaving: dict[TaskId, Copy] = {}
+        self.leaving: dict[TaskId, ServiceInstance] = {}
         #: Task whose agent was lost -> its slot. If the agent returns with the task, the task did not crash it.
-        self.lost: dict[TaskId, Copy] = {}
+        self.lost: dict[TaskId, ServiceInstance] = {}
         self.changed: dict[str, bytes] = {}
         self._kills: Kills = []
         #: Running task that is not ready -> why. Reconciliation restores the keys after a restart.
@@ -324,7 +324,7 @@ class ServiceInstances:
         self.uncounted: set[int] = set()
         for key, data in kept.items():
             if key.startswith("copy/"):
-                self._restore(msgspec.msgpack.decode(data, type=Copy))
+                self._restore(msgspec.msgpack.decode(data, type=ServiceInstance))
         #: How many tasks all slots have had.
         self.launches = sum(instance.generation for instance in self.instances.values())
 
@@ -332,7 +332,7 @@ class ServiceInstances:
         if "desired" not in kept:
             self._persist_desired()
 
-    def _restore(self, instance: Copy) -> None:
+    def _restore(self, instance: ServiceInstance) -> None:
         # After a restart it is unknown whether a kill arrived, so kills are sent again.
         instance.ending = False
         self.instances[instance.index] = instance
@@ -357,7 +357,7 @@ class ServiceInstances:
         self.members = set()
         index = 0
         while not self.removing and len(self.members) < spec.instances:
-            instance = self.instances.setdefault(index, Copy(index, version=self.version))
+            instance = self.instances.setdefault(index, ServiceInstance(index, version=self.version))
             if not instance.is_skipped:
                 self.members.add(index)
             index += 1
@@ -367,7 +367,7 @@ class ServiceInstances:
         for index in sorted(self.surplus):
             self._drop_successor(self.instances[index])
 
-    def _index_slot(self, instance: Copy) -> None:
+    def _index_slot(self, instance: ServiceInstance) -> None:
         """Put the slot into the sets that it belongs to now, and take it out of the others."""
         is_member = instance.index in self.members
         is_surplus = not is_member and bool(instance.task_id or instance.successor)
@@ -386,7 +386,7 @@ class ServiceInstances:
         if instance.index in self.behind:
             self._first_behind = min(self._first_behind, instance.index)
 
-    def outdated(self) -> Iterator[Copy]:
+    def outdated(self) -> Iterator[ServiceInstance]:
         """The slots in `behind`, in order. Taking the first few does not cost more if there are many."""
         while self.behind and self._first_behind not in self.behind:
             self._first_behind += 1
@@ -394,7 +394,7 @@ class ServiceInstances:
         indexes = (index for index in range(self._first_behind, len(self.instances)) if index in self.behind)
         return (self.instances[index] for index in islice(indexes, len(self.behind)))
 
-    def watched(self) -> list[Copy]:
+    def watched(self) -> list[ServiceInstance]:
         """The wanted slots that may need attention. Each of the others has a healthy task and no successor."""
         return [self.instances[index] for index in sorted(self._watched)]
 
@@ -418,43 +418,43 @@ class ServiceInstances:
     def finished(self) -> bool:
         return self.removing and not self.by_task and not self.leaving
 
-    def slots(self) -> list[Copy]:
+    def slots(self) -> list[ServiceInstance]:
         """The slots that should have a task."""
         return [self.instances[index] for index in sorted(self.members)]
 
-    def version_for(self, instance: Copy) -> Version:
+    def version_for(self, instance: ServiceInstance) -> Version:
         """The version to launch in an empty slot: the one that last ran there, so that an unproven version cannot
         reduce capacity. If its spec is no longer known, the last version that ran successfully."""
         if instance.version == self.wanted.number or self.former is None:
             return self.wanted
         return self.former
 
-    def earned_size(self, instance: Copy) -> Resources:
+    def earned_size(self, instance: ServiceInstance) -> Resources:
         """The scalars that the slot may keep: no more than it has had, nor than its next task or a rollback needs."""
         needed = self.version_for(instance).resources
         if self.former is not None and not self.is_proven:
             needed += self.former.resources.without(needed)
         return needed.without(needed.without(instance.size)) if instance.size else needed
 
-    def kept_for_rollback(self, instance: Copy) -> Resources:
+    def kept_for_rollback(self, instance: ServiceInstance) -> Resources:
         """The scalars that the slot has had before its last task, and keeps while that task's version may fail."""
         if instance.size == instance.last_size:
             return Resources()
         return self.earned_size(instance).without(instance.last_size)
 
-    def growth_of(self, instance: Copy) -> Growth | None:
+    def growth_of(self, instance: ServiceInstance) -> Growth | None:
         """The slot's `growth`, while an update still needs that capacity."""
         growth = instance.growth
         if growth is None or growth.version != self.version or self.trial.stopped or instance.index not in self.behind:
             return None
         return growth if instance.agent_id in ("", growth.agent_id) else None
 
-    def set_growth(self, instance: Copy, growth: Growth) -> None:
+    def set_growth(self, instance: ServiceInstance, growth: Growth) -> None:
         """Keep capacity that was offered for the slot's next task."""
         instance.growth = growth
         self._persist(instance)
 
-    def is_behind(self, instance: Copy) -> bool:
+    def is_behind(self, instance: ServiceInstance) -> bool:
         """Whether the slot's task must be replaced, because of an update or a restart."""
         if self.spec.every_host and instance.agent_id in self.closed_hosts:
             return False
@@ -466,7 +466,7 @@ class ServiceInstances:
         """Whether a task counts as healthy, given since when its agent has reported it as running (0: not running)."""
         return bool(running_since_us) and now_us - running_since_us >= self.healthy_us
 
-    def _works(self, instance: Copy, now_us: int) -> bool:
+    def _works(self, instance: ServiceInstance, now_us: int) -> bool:
         return self.is_healthy(instance.running_since_us, now_us) and not instance.ending
 
     def replaces_first(self) -> bool:
@@ -490,14 +490,14 @@ class ServiceInstances:
 
     # -- ending -----------------------------------------------------------------------------------------------------
 
-    def _kill_task(self, instance: Copy) -> None:
+    def _kill_task(self, instance: ServiceInstance) -> None:
         """Kill the slot's task. It keeps the slot until it has ended."""
         if instance.task_id and not instance.ending:
             instance.ending = True
             self._persist(instance)
             self._kills.append((instance.task_id, instance.agent_id))
 
-    def _remove_and_kill(self, instance: Copy, task_id: TaskId, agent_id: AgentId) -> None:
+    def _remove_and_kill(self, instance: ServiceInstance, task_id: TaskId, agent_id: AgentId) -> None:
         """Kill a task that has left its slot."""
         self.by_task.pop(task_id, None)
         self.leaving[task_id] = instance
@@ -505,15 +505,15 @@ class ServiceInstances:
         self._persist(instance)
         self._kills.append((task_id, agent_id))
 
-    def _may_serve(self, holder: Copy | Successor) -> bool:
+    def _may_serve(self, holder: ServiceInstance | Successor) -> bool:
         return bool(holder.running_since_us) or holder.task_id in self._recovering
 
-    def _keep_serving_successor(self, instance: Copy) -> None:
+    def _keep_serving_successor(self, instance: ServiceInstance) -> None:
         """Let a successor of an abandoned update take over, if it is all that serves in its slot."""
         if instance.successor is not None and self._may_serve(instance.successor) and not is_ready(instance):
             self._take_over(instance, instance.successor)
 
-    def _drop_successor(self, instance: Copy) -> None:
+    def _drop_successor(self, instance: ServiceInstance) -> None:
         successor = instance.successor
         if successor is None:
             return
@@ -533,7 +533,7 @@ class ServiceInstances:
         else:
             self._remove_and_kill(instance, successor.task_id, successor.agent_id)
 
-    def _take_over(self, instance: Copy, successor: Successor) -> None:
+    def _take_over(self, instance: ServiceInstance, successor: Successor) -> None:
         """Make the successor the slot's task."""
         if instance.task_id:
             self._remove_and_kill(instance, instance.task_id, instance.agent_id)
@@ -556,7 +556,7 @@ class ServiceInstances:
 
     # -- launching --------------------------------------------------------------------------------------------------
 
-    def empty_slots(self, now_us: int) -> list[Copy]:
+    def empty_slots(self, now_us: int) -> list[ServiceInstance]:
         """Slots that may be filled now, first those that have had a task."""
         empty = [
             instance
@@ -568,7 +568,7 @@ class ServiceInstances:
         ]
         return sorted(empty, key=lambda instance: instance.room is None)
 
-    def _launch(self, instance: Copy, version: Version, spot: Spot) -> Task:
+    def _launch(self, instance: ServiceInstance, version: Version, spot: Spot) -> Task:
         """Fill an empty slot."""
         task = self._next_task(instance, version, spot)
         instance.task_id = task.task_id
@@ -582,7 +582,7 @@ class ServiceInstances:
         self._persist(instance)
         return task
 
-    def _next_task(self, instance: Copy, version: Version, spot: Spot) -> Task:
+    def _next_task(self, instance: ServiceInstance, version: Version, spot: Spot) -> Task:
         earned = self.earned_size(instance) if instance.size else version.resources
         instance.size = version.resources + earned.without(version.resources)
         instance.last_size = version.resources
@@ -593,7 +593,7 @@ class ServiceInstances:
         self.by_task[task_id] = instance
         return version.task(task_id, instance.index, spot.resources, spot.ports, self.launches)
 
-    def last_task_id(self, instance: Copy) -> TaskId:
+    def last_task_id(self, instance: ServiceInstance) -> TaskId:
         """The task that was last launched for this slot; empty if there was none."""
         if not instance.generation:
             return TaskId("")
@@ -612,7 +612,7 @@ class ServiceInstances:
             instance.given_up = ""
             self._persist(instance)
 
-    def failures(self, instance: Copy, now_us: int) -> int:
+    def failures(self, instance: ServiceInstance, now_us: int) -> int:
         """The instance's consecutive failures; none count once it has run for a long time."""
         if not instance.failures or _uptime_us(instance, now_us) > self.backoff_max_us:
             return 0
@@ -622,13 +622,15 @@ class ServiceInstances:
         """The back-off after this many consecutive failures, in microseconds."""
         return Backoff(self.backoff_us, self.backoff_max_us, failures).wait
 
-    def _keep_capacity(self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
+    def _keep_capacity(
+        self, instance: ServiceInstance, holder: ServiceInstance | Successor, status: Status, now_us: int
+    ) -> None:
         """Give the slot the capacity of its task that has ended."""
         has_run = _has_run(status)
         if instance.room is None and not has_run:
             return
 
-        capacity = instance.room or OwnRoom()
+        capacity = instance.room or OwnCapacity()
         capacity.was_drained = holder.agent_id in self.draining or status.killed_by == DRAIN
         if capacity.was_drained or status.killed_by == PREEMPTION:
             if (
@@ -651,7 +653,7 @@ class ServiceInstances:
         capacity.is_given_up = is_failure and now_us - capacity.failing_since_us >= MAX_FAILING_US
         instance.room = capacity
 
-    def _task_ended(self, instance: Copy, status: Status, now_us: int) -> None:
+    def _task_ended(self, instance: ServiceInstance, status: Status, now_us: int) -> None:
         """Empty the slot, and decide when it may be refilled."""
         earlier_failures = self.failures(instance, now_us)
         self._keep_capacity(instance, instance, status, now_us)
@@ -671,7 +673,7 @@ class ServiceInstances:
 
         self._count_lost_host(instance, status, now_us)
         if status.state is TaskState.UNREACHABLE and not instance.ending:
-            instance.away = Copy(instance.index, failures=earlier_failures)
+            instance.away = ServiceInstance(instance.index, failures=earlier_failures)
             move_task(instance, instance.away)
         instance.task_id = TaskId("")
         instance.agent_id = AgentId("")
@@ -681,7 +683,7 @@ class ServiceInstances:
         instance.is_stale = False
         self._persist(instance)
 
-    def _count_lost_host(self, instance: Copy, end: Status, now_us: int) -> None:
+    def _count_lost_host(self, instance: ServiceInstance, end: Status, now_us: int) -> None:
         instance.lost_hosts = after_running(instance.lost_hosts, _uptime_us(instance, now_us))
         if not is_host_lost(end):
             if is_own_fault(end) or instance.ending:
@@ -696,7 +698,7 @@ class ServiceInstances:
         if are_too_many(instance.lost_hosts, self.spec.max_agent_losses):
             instance.given_up = give_up_text(f"instance {instance.index}", instance.lost_hosts)
 
-    def set_volumes(self, instance: Copy, used: Iterable[str], lost: Iterable[str]) -> None:
+    def set_volumes(self, instance: ServiceInstance, used: Iterable[str], lost: Iterable[str]) -> None:
         """Change the slot's `used_volumes` and `lost_volumes`."""
         volumes = tuple(sorted(set(used))), tuple(sorted(lost))
         if volumes != (instance.used_volumes, instance.lost_volumes):
@@ -705,7 +707,7 @@ class ServiceInstances:
 
     # -- persistence ------------------------------------------------------------------------------------------------
 
-    def _persist(self, instance: Copy) -> None:
+    def _persist(self, instance: ServiceInstance) -> None:
         self.changed[f"copy/{instance.index}"] = _encoder.encode(instance)
         self._index_slot(instance)
 

@@ -14,7 +14,7 @@ from mesos_actor.actors.constraints import Constraint, Site, site_of
 from mesos_actor.actors.reservations.plans import creation
 from mesos_actor.features.jobs.placement import lowest_ports, named_ports, take_from
 from mesos_actor.features.jobs.scoring import SPREAD, Placement, has_zone
-from mesos_actor.features.jobs.service.instances import Copy
+from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.state import Missing, ServiceState
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.protocol.errors import InvalidInput
@@ -93,7 +93,7 @@ class InstanceCounts:
             self._count(self._placements[version.constraints], version.constraints, self.state.instances)
         return self._placements[version.constraints]
 
-    def is_far_enough(self, instance: Copy, agent_id: AgentId) -> bool:
+    def is_far_enough(self, instance: ServiceInstance, agent_id: AgentId) -> bool:
         """Whether a task of this slot on the agent would keep the distances to the tasks of the other slots."""
         self.refresh()
         placement = self.of(self.state.version_for(instance))
@@ -118,7 +118,7 @@ class InstanceCounts:
             for number, site in enumerate(countable):
                 placement.add(f"{index}.{number}", site)
 
-    def _agents_of(self, instance: Copy, ignored_versions: Sequence[int]) -> Iterator[AgentId]:
+    def _agents_of(self, instance: ServiceInstance, ignored_versions: Sequence[int]) -> Iterator[AgentId]:
         """Yield the agent of the slot's task, or else of its volume; and that of its successor."""
         agent_id: AgentId | None = instance.agent_id
         if not agent_id and instance.index in self.state.members:
@@ -187,16 +187,16 @@ class ServicePlan:
             self.refusals[position] = "the host has too few free ports"
         return False
 
-    def _match(self, instances: list[Copy], positions: list[int]) -> list[tuple[Copy, int]]:
+    def _match(self, instances: list[ServiceInstance], positions: list[int]) -> list[tuple[ServiceInstance, int]]:
         """Give each of the chosen offers to an instance, if possible to one whose capacity is on that host. If another
         instance took that capacity, the master would free the other's capacity for the queue, and keep one that is in
         use."""
-        owners: dict[AgentId, list[Copy]] = {}
+        owners: dict[AgentId, list[ServiceInstance]] = {}
         for instance in reversed(instances):
             if instance.room is not None:
                 owners.setdefault(instance.room.agent_id, []).append(instance)
 
-        matched: dict[int, tuple[Copy, int]] = {}
+        matched: dict[int, tuple[ServiceInstance, int]] = {}
         elsewhere = []
         for position in positions:
             at_home = owners.get(self._offers[position].agent_id)
@@ -220,7 +220,7 @@ class ServicePlan:
         successors = [instance for instance in missing.instances if instance.successor is not None]
         size = 1 if placement.relations else 1 + len(successors) // MAX_ROUNDS
         rounds += (successors[first : first + size] for first in range(0, len(successors), size))
-        chosen: dict[int, list[Copy]] = {}
+        chosen: dict[int, list[ServiceInstance]] = {}
         for instances in filter(None, rounds):
             key = f"{instances[0].index}.0"
             present_site = placement.remove(key)

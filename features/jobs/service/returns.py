@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from mesos_actor.features.jobs.lost_hosts import without_host
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.instances import Copy, Successor, holder_of, move_task
+from mesos_actor.features.jobs.service.instances import ServiceInstance, Successor, holder_of, move_task
 from mesos_actor.features.jobs.service.state import part_of
 from mesos_actor.features.jobs.service.version import MAIN
 from mesos_actor.protocol.ids import AgentId, TaskId
@@ -22,7 +22,7 @@ from mesos_actor.protocol.task_state import TaskState, must_be_killed
 class ReturningService(MovableService):
     """The layer of a service's state that tracks the instances on unreachable hosts, and takes them back."""
 
-    def away(self) -> Iterator[Copy | Successor]:
+    def away(self) -> Iterator[ServiceInstance | Successor]:
         """Yield the tasks whose hosts are unreachable, and which nothing has replaced."""
         for instance in self.instances.values():
             yield from _away_from(instance)
@@ -40,15 +40,15 @@ class ReturningService(MovableService):
         self.unconfirmed.update(away)
         return tasks
 
-    def empty_slots(self, now_us: int) -> list[Copy]:
+    def empty_slots(self, now_us: int) -> list[ServiceInstance]:
         return [instance for instance in super().empty_slots(now_us) if self._may_fill(instance)]
 
-    def _may_fill(self, instance: Copy) -> bool:
+    def _may_fill(self, instance: ServiceInstance) -> bool:
         if instance.away is None:
             return True
         return not self.spec.every_host and instance.away.task_id not in self.unconfirmed
 
-    def slot_awaiting(self, task_id: TaskId) -> Copy | None:
+    def slot_awaiting(self, task_id: TaskId) -> ServiceInstance | None:
         """Return the slot from which this task, or the main task of this sidecar, is away."""
         main_id, _ = part_of(task_id)
         index = main_id.removeprefix(f"{self.spec.name}.").partition(".")[0]
@@ -66,7 +66,7 @@ class ReturningService(MovableService):
             self._persist(instance)
         return super().apply_status(status, now_us)
 
-    def apply_return(self, instance: Copy, status: Status, is_welcome: bool) -> None:
+    def apply_return(self, instance: ServiceInstance, status: Status, is_welcome: bool) -> None:
         """Process the news of a task that is away from this slot, before `apply_status`.
 
         A task that still runs gets its place back, if the service wants that place and the task `is_welcome` on its
@@ -86,7 +86,7 @@ class ReturningService(MovableService):
             self._return_successor(instance, instance.successor, instance.successor.away, is_wanted)
         self._persist(instance)
 
-    def _return_instance(self, instance: Copy, away: Copy, is_wanted: bool) -> None:
+    def _return_instance(self, instance: ServiceInstance, away: ServiceInstance, is_wanted: bool) -> None:
         instance.away = None
         is_emptied = instance.successor is not None and instance.successor.is_alone
         if not is_wanted or is_emptied or not (instance.index in self.members or self.spec.every_host):
@@ -104,14 +104,16 @@ class ReturningService(MovableService):
         if self.spec.every_host:
             self._cover_returned_host(instance)
 
-    def _cover_returned_host(self, instance: Copy) -> None:
+    def _cover_returned_host(self, instance: ServiceInstance) -> None:
         """Give a returned host its slot back. The service scaled down when the host left the list of agents."""
         self.hosts.add(instance.agent_id)
         if instance.index not in self.members:
             self.members.add(instance.index)
             self.set_instances(len(self.members))
 
-    def _return_successor(self, instance: Copy, waiting: Successor, away: Successor, is_wanted: bool) -> None:
+    def _return_successor(
+        self, instance: ServiceInstance, waiting: Successor, away: Successor, is_wanted: bool
+    ) -> None:
         waiting.away = None
         if not is_wanted:
             return
@@ -122,7 +124,7 @@ class ReturningService(MovableService):
         self._persist_trial()
 
 
-def _away_from(instance: Copy) -> Iterator[Copy | Successor]:
+def _away_from(instance: ServiceInstance) -> Iterator[ServiceInstance | Successor]:
     for holder in (instance, instance.successor):
         if holder is not None and holder.away is not None:
             yield holder.away

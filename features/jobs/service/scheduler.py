@@ -22,7 +22,7 @@ from mesos_actor.features.jobs.service.desired import differences
 from mesos_actor.features.jobs.service.growth import GrowingInstances
 from mesos_actor.features.jobs.service.hosts import MatchingHosts
 from mesos_actor.features.jobs.service.image_pulls import POLL_US, PULL, ImagePulls
-from mesos_actor.features.jobs.service.instances import Copy, is_over
+from mesos_actor.features.jobs.service.instances import ServiceInstance, is_over
 from mesos_actor.features.jobs.service.mounts import QUERY, ServiceMounts
 from mesos_actor.features.jobs.service.plan import InstanceCounts, ServicePlan, SpreadWait
 from mesos_actor.features.jobs.service.probe_task import ProbeTask
@@ -47,7 +47,7 @@ from mesos_actor.protocol.messages.containers import SampleJob
 from mesos_actor.protocol.messages.hosts import EVERY_HOST, InverseOffer
 from mesos_actor.protocol.messages.jobs import PARENT_LABEL
 from mesos_actor.protocol.messages.scheduler import IDENTITIES_LABEL, Identities, Instruction, OperationResult
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, KeptRoom, Launch, Offer, Status
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, InstanceCapacity, Launch, Offer, Status
 from mesos_actor.protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from mesos_actor.protocol.validation.workdirs import workdir_labels
 
@@ -110,7 +110,7 @@ class Service(BuiltInFramework):
         self._has_long_refusals = False
         #: None: declare it again, because the master keeps the capacity of an ended task until it hears the
         #: declaration.
-        self._declared_capacities: list[KeptRoom] | None = []
+        self._declared_capacities: list[InstanceCapacity] | None = []
         self._declared_identities: Identities | None = None
         #: The `_spec_labels` that the master was told last.
         self._announced_labels: dict[str, str] = {}
@@ -353,13 +353,13 @@ class Service(BuiltInFramework):
         reasons = (self.volumes.waits_for(instance) for instance in self.state.watched())
         return next(filter(None, reasons), "")
 
-    def _mount_obstacle(self, instance: Copy, version: Version) -> str:
+    def _mount_obstacle(self, instance: ServiceInstance, version: Version) -> str:
         return self.mounts.obstacle(version, self.volumes.homes.get(instance.index))
 
-    def _lacks_volume(self, instance: Copy, version: Version) -> bool:
+    def _lacks_volume(self, instance: ServiceInstance, version: Version) -> bool:
         return bool(instance.lost_volumes or self._mount_obstacle(instance, version))
 
-    def _prepare_stop(self, instance: Copy) -> str:
+    def _prepare_stop(self, instance: ServiceInstance) -> str:
         obstacle = self._mount_obstacle(instance, self.state.wanted)
         return obstacle or self.pulls.require_for(instance) or self.growing.require_for(instance)
 
@@ -462,7 +462,7 @@ class Service(BuiltInFramework):
         elif instance is not None:
             self.refused_versions.note(self.state.version, status, self.state.trial.failures, self._now_us())
 
-    def _apply_return(self, instance: Copy, status: Status) -> None:
+    def _apply_return(self, instance: ServiceInstance, status: Status) -> None:
         """Take back an instance that was away, unless another instance has been put where this one breaks a
         distance."""
         is_welcome = self.counts.is_far_enough(instance, status.agent_id)

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from mesos_actor.features.jobs.service.desired import FAILED, GOOD, DesiredService
 from mesos_actor.features.jobs.service.instances import (
-    Copy,
     Kills,
+    ServiceInstance,
     Spot,
     Successor,
     Trial,
@@ -61,8 +61,8 @@ class Missing(NamedTuple):
     """A set of a service's instances for which a task of one version may be launched now."""
 
     version: Version
-    instances: list[Copy]
-    launch: Callable[[Copy, Version, Spot], Task]
+    instances: list[ServiceInstance]
+    launch: Callable[[ServiceInstance, Version, Spot], Task]
 
 
 class ServiceState(DesiredService):
@@ -76,15 +76,15 @@ class ServiceState(DesiredService):
         #: A task of the new version that was healthy and is unready -> since when.
         self.relapsed: dict[TaskId, int] = {}
         #: Returns why `stop-first` could not replace this ready instance yet; empty if it could.
-        self.prepare_stop: Callable[[Copy], str] = lambda _instance: ""
+        self.prepare_stop: Callable[[ServiceInstance], str] = lambda _instance: ""
         #: Whether the leader lets a ready task stop now.
         self.may_stop: Callable[[VoluntaryStop], bool] = lambda _stop: True
         #: The instances that the latest step wants to give new templates.
-        self.editing: list[Copy] = []
+        self.editing: list[ServiceInstance] = []
         #: Why the latest step has put off a stop.
         self.held_back = ""
         #: Whether a task of this slot and version would lack a volume, so that it needs no offer.
-        self.lacks_volume: Callable[[Copy, Version], bool] = lambda _instance, _version: False
+        self.lacks_volume: Callable[[ServiceInstance, Version], bool] = lambda _instance, _version: False
 
     def doubt_all(self) -> dict[TaskId, AgentId]:
         """Stop trusting what is known of the tasks. Returns those to reconcile."""
@@ -99,7 +99,7 @@ class ServiceState(DesiredService):
         self.unconfirmed = set(tasks)
         return tasks
 
-    def _holders_of_new_tasks(self) -> Iterator[Copy | Successor]:
+    def _holders_of_new_tasks(self) -> Iterator[ServiceInstance | Successor]:
         for instance in self.slots():
             if instance.task_id and instance.version == self.version:
                 yield instance
@@ -130,7 +130,7 @@ class ServiceState(DesiredService):
     def _is_held(self) -> bool:
         return bool(self.behind) and (self.trial.is_paused or self.trial.needs_promotion)
 
-    def _updated(self) -> Iterator[Copy | Successor]:
+    def _updated(self) -> Iterator[ServiceInstance | Successor]:
         """The watched slots and the successors that have, or wait for, a task of the desired version."""
         for instance in self.watched():
             if instance.index not in self.behind:
@@ -138,7 +138,7 @@ class ServiceState(DesiredService):
             elif instance.successor is not None:
                 yield instance.successor
 
-    def _unhealthy(self, now_us: int) -> list[Copy | Successor]:
+    def _unhealthy(self, now_us: int) -> list[ServiceInstance | Successor]:
         return [holder for holder in self._updated() if not self.is_healthy(holder.running_since_us, now_us)]
 
     def _count_begun(self) -> int:
@@ -154,7 +154,7 @@ class ServiceState(DesiredService):
         return any(
             self.failures(instance, now_us) or (instance.task_id and not self._works(instance, now_us))
             for instance in self._updated()
-            if isinstance(instance, Copy) and instance.index not in self.trial.excused
+            if isinstance(instance, ServiceInstance) and instance.index not in self.trial.excused
         )
 
     # -- what to do now ---------------------------------------------------------------------------------------------
@@ -199,7 +199,7 @@ class ServiceState(DesiredService):
     def _may_stop_ready(self, now_us: int) -> bool:
         return not (self.unconfirmed or self._is_suspect(now_us))
 
-    def _advance_successor(self, instance: Copy, successor: Successor, now_us: int) -> None:
+    def _advance_successor(self, instance: ServiceInstance, successor: Successor, now_us: int) -> None:
         """Let a successor take over its slot once it may, or drop one that is no longer needed."""
         if instance.index not in self.behind:
             self._drop_successor(instance)
@@ -213,21 +213,21 @@ class ServiceState(DesiredService):
             self.trial.failures = self.trial.not_before_us = 0
             self._persist_trial()
 
-    def _may_swap(self, instance: Copy, now_us: int) -> bool:
+    def _may_swap(self, instance: ServiceInstance, now_us: int) -> bool:
         """Whether a successor may replace the slot's task now. A swap keeps the number of ready instances, so only a
         minimum that was declared and is not met forbids it.
         """
         is_short = self.spec.min_instances is not None and self.ready < self.spec.minimum
         return not is_ready(instance) or (not is_short and self._may_stop_ready(now_us) and self._may_replace(instance))
 
-    def _may_replace(self, instance: Copy) -> bool:
+    def _may_replace(self, instance: ServiceInstance) -> bool:
         """Whether the leader lets an update stop the slot's task. One that serves nobody needs no permit."""
         restarts_in_place = self.spec.uses_volumes and not self.replaces_first()
         return self._is_down(instance) or self.may_stop(
             VoluntaryStop(instance.task_id, self.spec.minimum, restarts_in_place)
         )
 
-    def _is_down(self, instance: Copy) -> bool:
+    def _is_down(self, instance: ServiceInstance) -> bool:
         is_in_doubt = bool(self.spec.volumes) and instance.task_id in self.unconfirmed
         return instance.ending or not (self._may_serve(instance) or is_in_doubt)
 
@@ -256,7 +256,7 @@ class ServiceState(DesiredService):
         is_new_store = bool(self.spec.volumes) and self.former is None
         may_replace_all_down = stop_first and (self.is_proven or is_new_store or self._healthy_updated(now_us) > 0)
 
-        candidates: Iterable[Copy] = down
+        candidates: Iterable[ServiceInstance] = down
         if parallel_left > 0 and self._may_stop_ready(now_us):
             candidates = chain(down, filter(is_ready, self.outdated()))
 
@@ -280,7 +280,7 @@ class ServiceState(DesiredService):
             else:
                 self._begin_replacement(instance, now_us)
 
-    def _begin_replacement(self, instance: Copy, now_us: int) -> None:
+    def _begin_replacement(self, instance: ServiceInstance, now_us: int) -> None:
         stop_first = not self.replaces_first()
         obstacle = self.prepare_stop(instance) if stop_first and not self._is_down(instance) else ""
         if obstacle:
@@ -308,13 +308,13 @@ class ServiceState(DesiredService):
         )
         return len(self.members) - len(empty) + emptied >= self.firm_slots
 
-    def _begin_edit(self, instance: Copy) -> None:
+    def _begin_edit(self, instance: ServiceInstance) -> None:
         self.editing.append(instance)
         if instance.edited_task != instance.task_id:
             instance.edited_task = instance.task_id
             self._persist(instance)
 
-    def finish_edit(self, instance: Copy, now_us: int) -> None:
+    def finish_edit(self, instance: ServiceInstance, now_us: int) -> None:
         """Record that the slot's task has the new version's files. Like a successor, it must now stay ready for
         `healthy_after`.
         """
@@ -325,13 +325,13 @@ class ServiceState(DesiredService):
             instance.running_since_us = now_us
         self._persist(instance)
 
-    def _kill_unready(self, instances: Sequence[Copy]) -> None:
+    def _kill_unready(self, instances: Sequence[ServiceInstance]) -> None:
         """Kill unready tasks of a version that is rolled back: they serve nobody, and their capacity may be needed."""
         if not self.unconfirmed:
             for instance in instances:
                 self._kill_task(instance)
 
-    def _replacement_budgets(self, watched: Sequence[Copy]) -> tuple[int, int]:
+    def _replacement_budgets(self, watched: Sequence[ServiceInstance]) -> tuple[int, int]:
         """Return how many more replacements may run at a time, and how many more may begin before promotion."""
         stop_first = not self.replaces_first()
         in_progress = sum(1 for instance in watched if instance.successor and (stop_first or instance.task_id))
@@ -352,7 +352,7 @@ class ServiceState(DesiredService):
         leaving = sum(is_ready(self.instances[index]) for index in self.surplus)
         return self.ready - untried - leaving
 
-    def _can_get_successor(self, instance: Copy) -> bool:
+    def _can_get_successor(self, instance: ServiceInstance) -> bool:
         # With its volume on a draining agent, it could not start again.
         is_stuck = self.spec.uses_volumes and instance.agent_id in self.draining
         return instance.successor is None and not is_stuck
@@ -430,14 +430,14 @@ class ServiceState(DesiredService):
             self.trial.since_us = now_us + FETCH_STEP_US
             self._persist_trial()
 
-    def _deadline_us(self, unhealthy: Sequence[Copy | Successor]) -> int:
+    def _deadline_us(self, unhealthy: Sequence[ServiceInstance | Successor]) -> int:
         """Return the rollout's deadline. It is later while a task that was ready in time may still become healthy."""
         deadline_us = self.trial.since_us + self.start_within_us
         if any(holder.running_since_us for holder in unhealthy):
             deadline_us += self.healthy_us
         return deadline_us
 
-    def _miss_deadline(self, healthy: int, unhealthy: Sequence[Copy | Successor], held_back: str) -> None:
+    def _miss_deadline(self, healthy: int, unhealthy: Sequence[ServiceInstance | Successor], held_back: str) -> None:
         limit = f"within {self.spec.update.start_within} (update.start_within)"
         task_id = next((holder.task_id for holder in unhealthy if holder.task_id), None)
         has_outdated_tasks = any(self.instances[index].task_id for index in self.behind)
@@ -592,7 +592,7 @@ class ServiceState(DesiredService):
         """Whether the service scales by itself, and has its minimum."""
         return self.spec.scale is not None and self.running >= self.spec.firm_instances
 
-    def _due_successors(self, now_us: int) -> list[Copy]:
+    def _due_successors(self, now_us: int) -> list[ServiceInstance]:
         """The slots whose successors may be launched now."""
         if now_us < self.trial.not_before_us:
             return []
@@ -616,7 +616,7 @@ class ServiceState(DesiredService):
                     tasks.append(task)
         return tasks
 
-    def _launch_successor(self, instance: Copy, version: Version, spot: Spot) -> Task:
+    def _launch_successor(self, instance: ServiceInstance, version: Version, spot: Spot) -> Task:
         successor = instance.successor
         assert successor is not None
         task = self._next_task(instance, version, spot)
@@ -672,7 +672,12 @@ class ServiceState(DesiredService):
         return True
 
     def _apply_end(
-        self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int, is_judged: bool
+        self,
+        instance: ServiceInstance,
+        holder: ServiceInstance | Successor,
+        status: Status,
+        now_us: int,
+        is_judged: bool,
     ) -> None:
         """Process the end of a main task. `is_judged` says whether it counts against the rollout."""
         del self.by_task[status.task_id]
@@ -686,7 +691,9 @@ class ServiceState(DesiredService):
         if instance.successor is not None and not self.is_behind(instance):
             self._fill_with(instance, instance.successor)
 
-    def _update_readiness(self, instance: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
+    def _update_readiness(
+        self, instance: ServiceInstance, holder: ServiceInstance | Successor, status: Status, now_us: int
+    ) -> None:
         """Update an instance's readiness from the status of one of its parts. An instance is ready while all its parts
         are. Its running time restarts when it recovers.
         """
@@ -737,7 +744,7 @@ class ServiceState(DesiredService):
             else:
                 self.fail_rollout(_describe(status))
 
-    def _fill_with(self, instance: Copy, successor: Successor) -> None:
+    def _fill_with(self, instance: ServiceInstance, successor: Successor) -> None:
         """Fill an empty slot with the successor without waiting for its health: the slot needs that version anyway."""
         if successor.task_id:
             self._take_over(instance, successor)
@@ -745,7 +752,7 @@ class ServiceState(DesiredService):
             instance.successor = None
             self._persist(instance)
 
-    def _successor_ended(self, instance: Copy, successor: Successor, status: Status, now_us: int) -> None:
+    def _successor_ended(self, instance: ServiceInstance, successor: Successor, status: Status, now_us: int) -> None:
         """Relaunch an ended successor. If it exited or lost its agent, it failed to start, so back off first."""
         if successor.is_alone:
             self._keep_capacity(instance, successor, status, now_us)
@@ -785,6 +792,6 @@ def _describe(status: Status) -> str:
     return f"{status.task_id}{state}: {status.message or status.reason}"
 
 
-def _waits_for_successor(instance: Copy) -> bool:
+def _waits_for_successor(instance: ServiceInstance) -> bool:
     successor = instance.successor
     return successor is not None and not successor.task_id and not (successor.is_alone and instance.task_id)

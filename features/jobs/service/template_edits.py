@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from mesos_actor.features.jobs.service.instances import Copy
+from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.service.version import MAIN
 from mesos_actor.protocol.ids import FrameworkId, OperationId, TaskId
@@ -33,7 +33,7 @@ class TemplateEdits:
         self._done: set[TaskId] = set()
         self._version = state.version
 
-    def _lacking(self, instance: Copy) -> Iterator[tuple[TaskId, dict[str, str]]]:
+    def _lacking(self, instance: ServiceInstance) -> Iterator[tuple[TaskId, dict[str, str]]]:
         for part, texts in self._state.wanted.editable_texts().items():
             task_id = instance.task_id if part == MAIN else TaskId(f"{instance.task_id}:{part}")
             if task_id not in self._done:

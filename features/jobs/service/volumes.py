@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.reservations import plans
 from mesos_actor.features.jobs.placement import named_ports
 from mesos_actor.features.jobs.service.identities import InstanceIdentities
-from mesos_actor.features.jobs.service.instances import Copy, Spot
+from mesos_actor.features.jobs.service.instances import ServiceInstance, Spot
 from mesos_actor.features.jobs.service.state import Missing, ServiceState
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.features.jobs.specs.sections import VolumeTable
@@ -174,7 +174,7 @@ class ServiceVolumes:
             elif "moved_from" in row and self.homes.get(index) in (None, row["moved_from"]):
                 self._set_home(index, AgentId(row["agent_id"]))
 
-    def _check_for_loss(self, instance: Copy, volume_ids: Sequence[str], existing: AbstractSet[str]) -> None:
+    def _check_for_loss(self, instance: ServiceInstance, volume_ids: Sequence[str], existing: AbstractSet[str]) -> None:
         if instance.lost_volumes:
             return
 
@@ -223,7 +223,7 @@ class ServiceVolumes:
             volume_id = self._operated.get(index, {}).get(result.operation_id.partition(_FURTHER)[2], "")
             self._refusals[index] = _Refusal(result.text, result.cause, volume_id)
 
-    def waits_for(self, instance: Copy) -> str:
+    def waits_for(self, instance: ServiceInstance) -> str:
         """Why an instance without a task is not placed like any other; empty if it is."""
         if not _is_idle(instance):
             return ""
@@ -296,7 +296,7 @@ class ServiceVolumes:
         return {self._obstacles.get(instance.index) for group in share for instance in group.instances} == {_IN_USE}
 
     def _plan_volumes(
-        self, offer: Offer, free: Resources, version: Version, instance: Copy
+        self, offer: Offer, free: Resources, version: Version, instance: ServiceInstance
     ) -> tuple[plans.Plan, Resources]:
         """The operations for the volumes of an instance, and the volumes after them. Raises InvalidInput."""
         spec = version.spec
@@ -367,10 +367,10 @@ def _doubt(agents: Sequence[AgentId], silent_hosts: Sequence[str]) -> str:
     return "the leader has not listed the volumes of its role yet"
 
 
-def _is_idle(instance: Copy) -> bool:
+def _is_idle(instance: ServiceInstance) -> bool:
     return not instance.task_id and not (instance.successor is not None and instance.successor.task_id)
 
 
-def _filter_instances(missing: Sequence[Missing], wanted: Callable[[Copy], bool]) -> list[Missing]:
+def _filter_instances(missing: Sequence[Missing], wanted: Callable[[ServiceInstance], bool]) -> list[Missing]:
     chosen = (group._replace(instances=list(filter(wanted, group.instances))) for group in missing)
     return [group for group in chosen if group.instances]

@@ -3,6 +3,7 @@
 Names and meanings follow Mesos' include/mesos/v1/mesos.proto unless noted. A name ends with its unit.
 """
 
+from mesos_actor.protocol.messages.values.capacity import InstanceCapacity
 from mesos_actor.protocol.messages.values.commands import Command, DirectOutput, OutputFile, SecretUse, Template, Uri
 from mesos_actor.protocol.messages.values.containers import (
     NO_LIMITS,
@@ -28,7 +29,6 @@ from mesos_actor.protocol.messages.values.offers import (
     Demand,
     Filters,
     FrameworkInfo,
-    KeptRoom,
     Launch,
     Offer,
     Unavailability,
@@ -87,8 +87,8 @@ __all__ = [
     "FrameworkInfo",
     "GroupVolume",
     "HugePages",
+    "InstanceCapacity",
     "InstanceEnd",
-    "KeptRoom",
     "Launch",
     "LimitWarning",
     "NamedPort",

@@ -153,20 +153,6 @@ class Demand(Value, frozen=True):
     """For each member of `group` that has no task now, the agent to which it will return. Relations count it there."""
 
 
-class KeptRoom(Value, frozen=True):
-    """The capacity that an instance of a submitted service has had on a host. It stays allocated while the instance is
-    down."""
-
-    agent_id: Id[AgentId]
-    """The agent of that host."""
-    resources: Resources
-    """The instance's scalars and ports, without roles."""
-    is_due: bool = False
-    """Whether the instance may start now. Otherwise it is in its back-off, and its capacity is not offered."""
-    ended_task: Id[TaskId] = TaskId("")
-    """The task whose capacity it was. The master has kept that capacity by itself since the task's end."""
-
-
 class Unavailability(Value, frozen=True):
     """A period of planned maintenance, in Mesos' unit."""
 

@@ -21,7 +21,7 @@ import msgspec
 from mesos_actor.actors.framework import Framework, command_task
 from mesos_actor.features.jobs.batch.records import Records
 from mesos_actor.features.jobs.batch.scheduler import OUTCOME, Batch
-from mesos_actor.features.jobs.service.instances import Copy
+from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
@@ -335,7 +335,7 @@ def service_history(service: Service) -> History:
     history = History(service.name, "service", [], outcome, _told(service.kept, _TOLD))
     for key, data in service.kept.items():
         if key.startswith("copy/"):
-            instance = msgspec.msgpack.decode(data, type=Copy)
+            instance = msgspec.msgpack.decode(data, type=ServiceInstance)
             history.instances.append(Instance("", instance.index, instance.task_id, instance.generation))
     return history
 

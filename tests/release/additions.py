@@ -9,11 +9,9 @@ from typing import Any
 
 import msgspec
 
-from tests.release.promises import Interface, owner_of, reachable
+from tests.release.promises import OPTIONAL, Interface, owner_of, reachable, without_defaults
 
-GUARDED: dict[str, str] = {
-    "protocol.Fault kind 'checkpoint'": "test_a_job_with_a_checkpoint_waits_for_the_end_of_the_upgrade",
-}
+GUARDED: dict[str, str] = {}
 """The lines of `new_values` for this release, each with the test which shows that the previous release never gets that
 value. `ADDITIONS` cannot hold a value back, so a new field is usually simpler."""
 
@@ -21,8 +19,9 @@ value. `ADDITIONS` cannot hold a value back, so a new field is usually simpler."
 def new_values(frozen: Interface, now: Interface, additions: Collection[str]) -> set[str]:
     """A line for each new type or enum value of an old field, except for the classes among `additions`."""
     lines = set()
+    shapes = without_defaults(now)
     for owner, member in frozen.keys() & now.keys():
-        for shape in now[owner, member] - frozen[owner, member]:
+        for shape in shapes[owner, member] - frozen[owner, member] - {OPTIONAL}:
             if set(re.findall(r"[\w']+", shape)).isdisjoint(additions):
                 lines.add(f"{owner} {member} {shape}")
     return lines

@@ -2,9 +2,12 @@
 
     python -m tests.release.promises      freezes it in tests/release/.frozen/MAJOR.MINOR, for a release
 
+What the user docs show, what is stored, and what the previous release needs on the wire stays. A name or an optional
+field that none of these covers may simply go.
+
 An interface is a table: for each member of each owner, such as a field of a message, its traits. A later release keeps
-every member with all its traits, and may add owners, traits, and members that are `optional`. additions.py has the
-further rules for what is added.
+every member with all its traits, and may add owners, traits, and members that are `optional`. `still_needed` has the
+exceptions, and additions.py has the further rules for what is added.
 """
 
 from __future__ import annotations
@@ -14,7 +17,8 @@ import json
 import pkgutil
 import shutil
 import tempfile
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from types import ModuleType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
@@ -93,11 +97,16 @@ from tests.release.answers import sample_answers
 FROZEN = Path(__file__).with_name(".frozen")
 """A folder of samples for each release. Hidden, or else it would travel with every actor and
 function that a test sends to a cluster."""
-RETIRED: list[str] = []
-"""What this release still accepts but no longer needs, as `OWNER` or `OWNER MEMBER`. The list is frozen with the
-samples, and the next release may remove what it names."""
-CHANGED_DEFAULTS = {("jobs.TaskSpec", "kill_grace"): ("= 3", "= 30")}
-"""Stored fields whose default this release changes on purpose, from what to what. The compatibility page names each."""
+CHANGED_DEFAULTS: dict[tuple[str, str], tuple[str, str]] = {}
+"""Encoded fields whose default this release changes on purpose, as `("jobs.TaskSpec", "kill_grace"): ("= 3", "= 30")`.
+The compatibility page names each."""
+UNREAD_FIELDS = {
+    ("jobs.Submission", "has_new_defaults"): "always true, and last read by 0.6",
+    ("user_actors.Assignment", "code"): "always empty",
+    ("user_actors.Report", "has_code"): "always false",
+}
+"""The optional fields that the samples have and this release lacks, each with why neither the previous release nor
+stored data needs it. A sample cannot show whether a field is read, so an unlisted field has gone by mistake."""
 OPTIONAL = "optional"
 Interface = dict[tuple[str, str], set[str]]
 Member = tuple[str, str, list[str]]
@@ -146,16 +155,10 @@ PICKLED = (
 """The private names that the library puts into pickles."""
 
 
-def broken(frozen: Interface, now: Interface, retired: Collection[str] = ()) -> list[str]:
-    """A line for each promise of `frozen` that `now` does not keep. `retired` is the previous release's RETIRED."""
+def broken(frozen: Interface, now: Interface) -> list[str]:
+    """A line for each promise of `frozen` that `now` does not keep."""
     owners = {owner for owner, _ in frozen}
-    removed_owners = set(retired) - {owner for owner, _ in now}
-    faults = {}
-    for owner, member in frozen.keys() - now.keys():
-        is_dispensable = f"{owner} {member}" in retired and OPTIONAL in frozen[owner, member]
-        if not (is_dispensable or owner in removed_owners):
-            faults[owner, member] = "is gone"
-
+    faults = dict.fromkeys(frozen.keys() - now.keys(), "is gone")
     faults |= {
         key: f"has lost {sorted(lost)}" for key in frozen.keys() & now.keys() if (lost := frozen[key] - now[key])
     }
@@ -228,15 +231,38 @@ def encoded(*types: Any) -> Iterator[Member]:
             yield owner_of(kind.cls), field.encode_name, [*_shapes(field.type, []), *need, *[f"#{at}"] * is_array]
 
 
-def on_the_wire() -> Iterator[Member]:
-    return encoded(
-        *MESSAGES.values(), *PAYLOADS, link._DECODER.type, *_structs_of(lane, wire, frames, instructions, transfers)
-    )
+def still_needed(frozen: Interface, types: Iterable[Any], unread: Collection[tuple[str, str]]) -> Interface:
+    """Return `frozen` without what these classes can give up while both releases still decode each other's values."""
+    needed = dict(frozen)
+    for kind in reachable(*types):
+        if not isinstance(kind, kinds.StructType):
+            continue
+        owner = owner_of(kind.cls)
+
+        # In an array, the later fields would move up.
+        if not (kind.array_like or kind.forbid_unknown_fields):
+            for key in unread:
+                if key[0] == owner and OPTIONAL in frozen.get(key, ()):
+                    del needed[key]
+
+        # A required field may get a default while it is still written. The release after that can then drop the field.
+        for field in kind.fields:
+            key = owner, field.encode_name
+            if key in needed and _is_always_written(kind.cls, field):
+                needed[key] = needed[key] - {"required"}
+    return needed
 
 
-def inside_tasks() -> Iterator[Member]:
-    """What a running task's own programs exchange with the cluster: executors, Python actors and `srun`."""
-    return encoded(*_structs_of(executors, exec_sessions, questions, frames))
+def _is_always_written(cls: Any, field: kinds.Field) -> bool:
+    # msgspec describes a field whose default is UNSET as having no default.
+    has_default = field.default is not msgspec.NODEFAULT or field.default_factory is not msgspec.NODEFAULT
+    return has_default and not cls.__struct_config__.omit_defaults
+
+
+def without_defaults(frozen: Interface) -> Interface:
+    """Return the samples of an older release without their defaults. Each release is compared with the defaults of the
+    one before it, and may have changed one on purpose; see CHANGED_DEFAULTS."""
+    return {key: {trait for trait in traits if not trait.startswith("= ")} for key, traits in frozen.items()}
 
 
 def _structs_of(*modules: ModuleType) -> list[type]:
@@ -245,8 +271,15 @@ def _structs_of(*modules: ModuleType) -> list[type]:
     return [cls for cls in classes if issubclass(cls, msgspec.Struct) and cls.__module__ in names]
 
 
-def on_disk() -> Iterator[Member]:
-    return encoded(*STORED)
+ON_THE_WIRE = (
+    *MESSAGES.values(),
+    *PAYLOADS,
+    link._DECODER.type,
+    *_structs_of(lane, wire, frames, instructions, transfers),
+)
+INSIDE_TASKS = tuple(_structs_of(executors, exec_sessions, questions, frames))
+"""What a running task's own programs exchange with the cluster: executors, Python actors and `srun`."""
+ENCODED = {"records": STORED, "wire": ON_THE_WIRE, "tasks": INSIDE_TASKS}
 
 
 def _row_shapes(kind: Any, found: list[Any]) -> list[str]:
@@ -332,7 +365,7 @@ def keys() -> Iterator[Member]:
             yield table, key, _forms(value) + [OPTIONAL] * (key not in schema.get("required", ()))
     yield from (("settings", name, [OPTIONAL]) for name in config._READERS)
     for table in config._TABLES:
-        yield from ((f"settings.{table}", name, [OPTIONAL]) for name in config._accepted_fields(table))
+        yield from ((f"settings.{table}", name, [OPTIONAL]) for name in config._TABLES[table])
 
 
 def parameters(owner: str, function: Callable[..., object]) -> Iterator[Member]:
@@ -385,16 +418,18 @@ def commands() -> Iterator[Member]:
 
 
 INTERFACES = {
-    "records": on_disk,
+    "records": partial(encoded, *STORED),
     "keys": keys,
-    "tasks": inside_tasks,
-    "wire": on_the_wire,
+    "tasks": partial(encoded, *INSIDE_TASKS),
+    "wire": partial(encoded, *ON_THE_WIRE),
     "rows": declared_rows,
     "answers": answers,
     "library": library_names,
     "python": python_names,
     "commands": commands,
 }
+BETWEEN_PROGRAMS = ("wire", "tasks", "answers", "library")
+"""The interfaces that only neighbouring releases share. The others are stored or documented, and hold for good."""
 
 
 def interface(members: Iterator[Member]) -> Interface:
@@ -412,7 +447,6 @@ def thaw(samples: Path, name: str) -> Interface:
 
 def freeze(samples: Path) -> None:
     samples.mkdir(exist_ok=True)
-    (samples / "retired.json").write_text(json.dumps(RETIRED) + "\n")
     for name, members in INTERFACES.items():
         owners: dict[str, dict[str, list[str]]] = {}
         for owner, member, traits in members():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import tomllib
 from pathlib import Path
@@ -20,12 +19,28 @@ from mesos_actor.protocol.ids import Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import WeightRecord
 from mesos_actor.protocol.releases import ADDITIONS, THIS
-from mesos_actor.raft.backup import decode_backup
+from mesos_actor.raft.backup import Backup, decode_backup
 from mesos_actor.transport.codec import Batch, Envelope, read_frame
 from tests.damage.specimens import SPECIMENS, Specimen
 from tests.job_files import as_read
 from tests.release.additions import GUARDED, new_values, unhandled_additions
-from tests.release.promises import FROZEN, INTERFACES, STORED, broken, encoded, interface, parameters, thaw
+from tests.release.promises import (
+    BETWEEN_PROGRAMS,
+    ENCODED,
+    FROZEN,
+    INTERFACES,
+    STORED,
+    UNREAD_FIELDS,
+    broken,
+    encoded,
+    interface,
+    owner_of,
+    parameters,
+    reachable,
+    still_needed,
+    thaw,
+    without_defaults,
+)
 
 OWN = FROZEN / str(THIS)
 """Exists from the day on which this release is frozen."""
@@ -42,13 +57,32 @@ FRAME = bytes.fromhex(
 @pytest.mark.parametrize("name", INTERFACES)
 def test_nothing_is_removed_or_changed_and_what_is_new_is_optional(name: str) -> None:
     now = interface(INTERFACES[name]())
-    retired = json.loads((PREVIOUS / "retired.json").read_text()) if name != "keys" else []
 
-    assert SAMPLES
+    assert PREVIOUS in SAMPLES
     for samples in SAMPLES:
-        frozen = thaw(samples, name)
+        is_older = samples not in (PREVIOUS, OWN)
+        if is_older and name in BETWEEN_PROGRAMS:
+            assert not (samples / f"{name}.json").exists(), "nothing reads this file any more; delete it"
+            continue
+
+        frozen = still_needed(thaw(samples, name), ENCODED.get(name, ()), UNREAD_FIELDS)
+        if is_older:
+            frozen = without_defaults(frozen)
         assert len(frozen) > (50 if name == "library" else 200)
-        assert broken(frozen, now, retired) == [], f"against {samples}; see docs/internals/formats.md"
+        assert broken(frozen, now) == [], f"against {samples}; see docs/internals/formats.md"
+
+
+@pytest.mark.slow
+def test_an_unread_field_is_gone_and_was_in_no_backup() -> None:
+    files = [(samples, name) for samples in SAMPLES for name in ENCODED if (samples / f"{name}.json").exists()]
+    sampled = {key for samples, name in files for key in thaw(samples, name)}
+    present = {key for name in ENCODED for key in interface(INTERFACES[name]())}
+    in_backups = {owner_of(kind.cls) for kind in reachable(Backup)}
+
+    assert UNREAD_FIELDS.keys() - sampled == set(), "no sample has these any more; take them out of UNREAD_FIELDS"
+    assert UNREAD_FIELDS.keys() & present == set(), "older data has these names with another meaning"
+    # The reader of a backup encodes the records again, to check their digest.
+    assert [key for key in UNREAD_FIELDS if key[0] in in_backups] == []
 
 
 @pytest.mark.slow
@@ -111,7 +145,6 @@ def test_job_files_and_settings_are_accepted() -> None:
     settings = load_config({}, {}, FROZEN / "settings.toml")
     assert len(settings.masters) == 3
     assert settings.master.offer_timeout_ms == 30_000
-    assert any("max_registry_version" in text for text in settings.retirement_warnings())
 
 
 def _class(*fields: Any, name: str = "Sample", **options: Any) -> Any:
@@ -154,14 +187,28 @@ def test_the_order_counts_in_arrays_and_among_positional_parameters() -> None:
     assert not broken(called(lambda a, *, b, c: 0), called(lambda a, d=0, *, c, b=0: 0))
 
 
-def test_a_retired_field_may_go_unless_the_previous_release_requires_it() -> None:
-    required, optional = ("a", int), ("b", int, 0)
-    frozen = _struct(required, optional)
+@pytest.mark.parametrize(
+    ("fields", "options", "unread", "fault"),
+    [
+        ([("a", int)], {}, "b", ""),
+        ([("a", int)], {}, "", "b is gone"),
+        ([("a", int)], {"array_like": True}, "b", "b is gone"),
+        ([("a", int)], {"forbid_unknown_fields": True}, "b", "b is gone"),
+        ([("b", int, 0)], {}, "a", "a is gone"),
+        ([("a", int, 0), ("b", int, 0)], {}, "", ""),
+        ([("a", int, 0), ("b", int, 0)], {"omit_defaults": True}, "", "a has lost ['required']"),
+        ([("a", int | msgspec.UnsetType, msgspec.UNSET), ("b", int, 0)], {}, "", "a has lost ['required']"),
+    ],
+)
+def test_a_field_may_go_only_if_both_releases_still_decode_each_other(
+    fields: list[Any], options: dict[str, bool], unread: str, fault: str
+) -> None:
+    frozen = _struct(("a", int), ("b", int, 0), **options)
+    now = _class(*fields, **options)
 
-    assert not broken(frozen, _struct(required), ["protocol.Sample b"])
-    assert broken(frozen, _struct(optional), ["protocol.Sample a"])
-    assert not broken(frozen, {}, ["protocol.Sample"])
-    assert broken(frozen, _struct(optional), ["protocol.Sample"])
+    found = broken(still_needed(frozen, [now], [("protocol.Sample", unread)]), interface(encoded(now)))
+
+    assert found == [f"protocol.Sample {fault}"] * bool(fault)
 
 
 @pytest.mark.parametrize(
@@ -200,3 +247,4 @@ def test_a_new_value_of_an_old_field_is_noticed() -> None:
     assert new_values(frozen, _struct(("a", Literal["x", "y"])), ()) == {"protocol.Sample a 'y'"}
     assert new_values(frozen, with_class, ()) == {"protocol.Sample a Other"}
     assert new_values(frozen, with_class, ["Other"]) == set()
+    assert new_values(frozen, _struct(("a", Literal["x"], "x")), ()) == set()

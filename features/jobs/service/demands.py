@@ -2,8 +2,7 @@
 
 An instance that has run owns its capacity (instances.py: `OwnCapacity`), and its next task is a **replacement**, which
 goes before the queue. So does the successor of a running instance. A new or added instance waits its turn. A service
-that scales by itself has these rights only for its minimum, since its further instances take what capacity there
-is.
+that scales by itself has these rights only for its minimum, since its further instances take what is free.
 """
 
 from __future__ import annotations

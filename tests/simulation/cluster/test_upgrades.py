@@ -99,17 +99,6 @@ def announce_releases(patch: pytest.MonkeyPatch, name: str, own: releases.Releas
     )
 
 
-def test_a_job_with_a_checkpoint_waits_for_the_end_of_the_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only such a job reports the fault `checkpoint`, or makes an agent report checkpoints."""
-    additions = releases.ADDITIONS
-    scene = Scene(monkeypatch)
-    monkeypatch.setattr(releases, "ADDITIONS", additions)
-
-    refusal = ask(scene.sim, submission(scene.sim, "batch", batch(checkpoint="out")))
-
-    assert refusal.text.startswith("checkpoint: is new in mesos-actor")
-
-
 def draw_faults(rng: random.Random) -> Iterator[faults.AnyFault]:
     for host in ("master0", "master1", "master2", "agent0", "agent1"):
         kind: Callable[[str, int, int], faults.AnyFault] = rng.choice([faults.Crash, faults.Pause, faults.Isolate])

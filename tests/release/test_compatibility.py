@@ -41,6 +41,7 @@ from tests.release.promises import (
     thaw,
     without_defaults,
 )
+from tests.release.rolling import new_key
 
 OWN = FROZEN / str(THIS)
 """Exists from the day on which this release is frozen."""
@@ -145,6 +146,15 @@ def test_job_files_and_settings_are_accepted() -> None:
     settings = load_config({}, {}, FROZEN / "settings.toml")
     assert len(settings.masters) == 3
     assert settings.master.offer_timeout_ms == 30_000
+
+
+def test_the_rolling_upgrade_tries_a_new_key_if_there_is_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    new_key.check_keys()
+
+    monkeypatch.setattr(new_key, "KEYS", {})
+    monkeypatch.setattr("mesos_actor.protocol.releases.ADDITIONS", frozenset({"Shape.umask", "Command.umask"}))
+    with pytest.raises(AssertionError, match=r"the new keys are \['umask'\]"):
+        new_key.check_keys()
 
 
 def _class(*fields: Any, name: str = "Sample", **options: Any) -> Any:

@@ -3,7 +3,8 @@
     python -m tests.release.rolling [--cgroups]
 
 Three masters and three agents go there, back, and there again, and the leader is killed once. The upgrade is then
-finished while one host still lags. Needs root, etcd, and the previous release's commit in git.
+finished while one host still lags. If the release has a new key of job files (new_key.py), a job with that key must
+wait for the finish and for that host. Needs root, etcd, and the previous release's commit in git.
 
 With --cgroups the tasks are confined containers under user-mode Linux: one master and one agent, one way, and no image,
 whose layers that kernel cannot mount. Under QEMU without KVM, this work had not all begun after 25 minutes.
@@ -29,6 +30,7 @@ from mesos_actor.runtime.local_processes import ClusterProcesses, free_ports
 from mesos_actor.simulation.judge.record import NEVER, Record, Trouble, TroubleKind
 from tests.cluster.real_cluster import until
 from tests.release.building import ROOT, UV, build, output_of
+from tests.release.rolling import new_key
 from tests.release.rolling.host import PATIENCE_S, SMALL, Host
 from tests.release.rolling.image import CachedImage
 from tests.release.rolling.work import Work, pack_python
@@ -36,10 +38,10 @@ from tests.rig.premises import HOST_CPUS, describe_machine
 
 CANNOT_RUN_HERE = 3
 VM_LIMIT_S = 1_800
-PREVIOUS_COMMIT = "a33eee6aa"
+PREVIOUS_COMMIT = "db776e005"
 TRAINING = 'cat out/state || { echo "from $RIG_HOST" > out/state; echo begun; sleep infinity; }; echo "on $RIG_HOST"'
 """The first attempt saves a state and waits to be stopped. An attempt that finds the state prints it, and ends."""
-WITH_NEW_KEY = ("--checkpoint", "out", *SMALL, "--", TRAINING)
+WITH_CHECKPOINT = ("--checkpoint", "out", *SMALL, "--", TRAINING)
 SERVICE = {"name": "newer", "cpus": 0.1, "mem": 64, "command": ["sleep", "infinity"]}
 
 
@@ -58,6 +60,7 @@ class Site(ClusterProcesses):
         self.new = Host(member, releases, "new", "new")
         self.record = Record(end_s=NEVER, epoch_s=time.time(), has_other_frameworks=True, has_teams=True)
         (directory / "shared").mkdir()
+        self.trainings = 0
         self.work = Work(self.old, directory / "shared", self.record)
 
     def environment(self) -> dict[str, str]:
@@ -106,9 +109,31 @@ class Site(ClusterProcesses):
         kind, name = (TroubleKind.AWAY, host.name) if host in self.agents else (TroubleKind.LEADER, "")
         self.record.troubles.append(Trouble(kind, name, start_s, self.work.now_s()))
 
+    @contextlib.contextmanager
+    def training(self, first: Host) -> Generator[None]:
+        """A task saves a checkpoint on this agent before the block. Afterwards, the next agent, if there is one, must
+        get that checkpoint."""
+        second = self.agents[(self.agents.index(first) + 1) % len(self.agents)]
+        self.trainings += 1
+        name = f"training-{self.trainings}"
+
+        def submit(host: Host, *options: str) -> None:
+            self.old.ok("submit", *options, "--name", name, "--constraint", f"hostname=={host.name}", *WITH_CHECKPOINT)
+
+        submit(first)
+        until(lambda: [row["state"] for row in self.old.rows("tasks", name)] == ["RUNNING"], "it runs", PATIENCE_S)
+        until(lambda: self.old.ok("logs", "--stdout", name) == "begun\n", "the state is saved", PATIENCE_S)
+        yield
+
+        self.old.ok("cancel", name)
+        submit(second, "--again", name)
+        self.old.ok("wait", name)
+        printed = self.old.ok("logs", "--stdout", name)
+        assert printed == f"from {first.name}\non {second.name}\n", printed
+
     def move(self, hosts: Sequence[Host], release: str) -> None:
         for host in hosts:
-            with self.restarting(host):
+            with self.training(host if host in self.agents else self.agents[0]), self.restarting(host):
                 host.install(release)
             self.check_status()
             if host in self.agents:
@@ -139,12 +164,19 @@ class Site(ClusterProcesses):
         assert f"install mesos-actor {THIS.previous} for the client" in error, error
 
     def check_new_key_refused(self) -> None:
-        path = self.new.site.directory / "training.json"
-        task = {"name": "step", "command": ["true"], "checkpoint": "out"}
-        path.write_text(json.dumps({"name": "training", "task": [task]}))
-        for arguments in (("submit", *WITH_NEW_KEY), ("run", *WITH_NEW_KEY), ("apply", str(path))):
+        if not new_key.KEYS:
+            return
+
+        path = self.new.site.directory / "new-key.json"
+        path.write_text(json.dumps(new_key.make_file()))
+        attempts = [("apply", str(path))]
+        if new_key.OPTIONS:
+            attempts += [(verb, *new_key.OPTIONS, *SMALL, "--", new_key.LINE) for verb in ("submit", "run")]
+
+        (key,) = new_key.KEYS
+        for arguments in attempts:
             error = self.new.fails(*arguments)
-            assert f"checkpoint: is new in mesos-actor {THIS}" in error and "finish-upgrade" in error, error
+            assert f"{key}: is new in mesos-actor {THIS}" in error and "finish-upgrade" in error, error
         self.say(f"the new key is refused: {error.strip()}")
 
     def go_there_and_back(self) -> None:
@@ -159,37 +191,35 @@ class Site(ClusterProcesses):
         assert [row["state"] for row in self.old.rows("tasks", "newer")] == ["RUNNING"]
         assert "infinity" in self.old.ok("show", "--definition", "newer")
 
-    def submit_training(self, host: Host, *options: str) -> None:
-        self.new.ok("submit", *options, "--name", "training", "--constraint", f"hostname=={host.name}", *WITH_NEW_KEY)
+    @contextlib.contextmanager
+    def waiting_with_new_key(self, host: Host) -> Generator[None]:
+        """A job with the new key waits for this agent, which the block upgrades. Its launcher is still the old one."""
+        if not new_key.KEYS:
+            self.say(f"{THIS} has no new key of job files, so no job has to wait for the upgrade")
+            yield
+            return
+
+        self.new.ok("apply", "-", given=json.dumps(new_key.make_file(constraints=[f"hostname=={host.name}"])))
+        reason = self.new.ok("why", new_key.NAME)
+        assert f"mesos-actor>={THIS}" in reason, reason
+        yield
+
+        self.old.ok("wait", new_key.NAME)
+        assert self.old.ok("logs", "--stdout", new_key.NAME) == "done\n"
+        assert "1 finished" in self.old.ok("show", new_key.NAME)
+        (key,) = new_key.KEYS
+        assert key in self.new.ok("show", "--definition", new_key.NAME)
+        assert f"install mesos-actor {THIS}" in self.old.fails("show", "--definition", new_key.NAME)
+        self.say(f"the job with the new key has run on {host.name}")
 
     def finish(self) -> None:
-        """Finish the upgrade before the last host has it. A job with the new key waits for that host."""
+        """Finish the upgrade before the last host has it."""
         last = self.agents[-1]
         self.check_new_key_refused()
         self.operator.ok("finish-upgrade")
-        self.submit_training(last)
-        reason = self.new.ok("why", "training")
-        assert f"mesos-actor>={THIS}" in reason, reason
-        self.move([last], "new")
-
-    def check_new_key_works(self) -> None:
-        """A stopped task finds its folder on another host, if there is one. Both launchers are still the old ones."""
-        first, last = self.agents[0], self.agents[-1]
-        until(
-            lambda: [row["state"] for row in self.old.rows("tasks", "training")] == ["RUNNING"], "it runs", PATIENCE_S
-        )
-        until(lambda: self.old.ok("logs", "--stdout", "training") == "begun\n", "the state is saved", PATIENCE_S)
-        assert 'checkpoint = "out"' in self.new.ok("show", "--definition", "training")
-        assert f"install mesos-actor {THIS}" in self.old.fails("show", "--definition", "training")
-
-        self.old.ok("cancel", "training")
-        self.submit_training(first, "--again", "training")
-        self.old.ok("wait", "training")
-        printed = self.old.ok("logs", "--stdout", "training")
-        assert printed == f"from {last.name}\non {first.name}\n", printed
-        assert "1 finished" in self.old.ok("show", "training")
+        with self.waiting_with_new_key(last):
+            self.move([last], "new")
         assert {row["release"] for row in self.old.rows("hosts")} == {str(THIS)}
-        self.say(f"a task on {first.name} has found the checkpoint from {last.name}")
 
     def check_no_way_back(self, host: Host) -> None:
         def read_files() -> dict[Path, int]:
@@ -218,7 +248,6 @@ class Site(ClusterProcesses):
                 self.go_there_and_back()
             self.move([*self.masters, *self.agents[:-1]], "new")
             self.finish()
-            self.check_new_key_works()
             summary = self.work.end()
             self.say("the work has ended")
         if not self.has_cgroups:
@@ -229,6 +258,7 @@ class Site(ClusterProcesses):
         self.check_no_way_back(self.masters[0])
         logs = {log.stem: log.read_text() for log in self.directory.glob("*.log")}
         assert [name for name, text in logs.items() if "Traceback" in text] == []
+        summary += f", {self.trainings} checkpoints, new key: {', '.join(new_key.KEYS) or 'none in this release'}"
         print(f"From {self.old.version} to {self.new.version} without a restart: {summary}; {verdict}")
 
 
@@ -267,6 +297,7 @@ def main() -> int:
     parser.add_argument("--cgroups", action="store_true", help="with real containers, in a virtual machine")
     parser.add_argument("--releases", type=Path, default=None, metavar="DIR", help="has `old` and `new` already")
     options = parser.parse_args()
+    new_key.check_keys()
     if not shutil.which("etcd") or (os.geteuid() and not options.cgroups):
         parser.exit(CANNOT_RUN_HERE, "needs root, and etcd: apt-get install etcd-server\n")
 

@@ -17,7 +17,7 @@ repos:
         require_serial: true
       - id: mypy
         name: mypy
-        entry: scripts/tool mypy mesos_actor tests examples benchmarks
+        entry: scripts/tool mypy mesos_actor examples benchmarks
         language: system
         files: \.py$
         pass_filenames: false

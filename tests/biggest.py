@@ -58,7 +58,7 @@ class Biggest:
     def sample(self, cls: type[Any], number: int = 0) -> Any:
         """The smallest good value of a struct; the `number`th differs from others in its ids."""
         if cls is Task:
-            return Task(f"task-{number}", Resources((Resource("cpus", 1),)), Command(("true",)))  # type: ignore[arg-type]
+            return Task(f"task-{number}", Resources((Resource("cpus", 1),)), Command(("true",)))
         text = self.text if issubclass(cls, Message) else str  # what is inside may be encoded again
         return cls(**{f.name: self._value(f.name, f.type, number, text) for f in _fields_of(cls) if self._is_set(f)})
 
@@ -80,7 +80,7 @@ class Biggest:
             case inspect.LiteralType(values):
                 return values[0]
             case inspect.UnionType(types):
-                return None if any(isinstance(t, inspect.NoneType) for t in types) else self.sample(types[0].cls)  # type: ignore[attr-defined]
+                return None if any(isinstance(t, inspect.NoneType) for t in types) else self.sample(types[0].cls)
             case inspect.BoolType():
                 return True
             case inspect.VarTupleType():
@@ -121,7 +121,7 @@ class Biggest:
                 yield f"{name} differ", bound, lambda n: tuple(item(i) for i in range(n))
                 if isinstance(item_type, inspect.StructType) and depth:
                     for path, inner, grow in self._fields(item_type.cls, depth - 1):
-                        yield f"{name}.{path}", inner, lambda n, grow=grow: (grow(n),)  # type: ignore[misc]
+                        yield f"{name}.{path}", inner, lambda n, grow=grow: (grow(n),)
             case inspect.DictType():
                 bound = min(kind.max_length or MAX_MANY, MAX_MANY)
                 yield f"{name} many", bound, lambda n: {f"k{i}": "" for i in range(n)}

@@ -130,7 +130,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
     st.builds(Instruction, st.sampled_from(OPERATIONS), st.just(Address("peer:x/c")), st.binary(max_size=3)),
     st.builds(FileData, st.sampled_from(OPERATIONS), st.just(0), st.just(0)),
     st.just(Posted()),
-    st.just(Subscribe(info=None)),  # type: ignore[arg-type]
+    st.just(Subscribe(info=None)),
 )
 timers = st.sampled_from(
     ["subscribe", "reconcile", "reconcile-all", "deferred", "teardown", "posted", "user/x", "unheard-of"]

@@ -58,7 +58,7 @@ class Stage(NamedTuple):
 def master(cls: type[Message]) -> Stage:
     """Leads, with an agent, and a framework of as many roles as one may have that holds an offer."""
     world = World()
-    world.check = lambda: None  # type: ignore[method-assign]
+    world.check = lambda: None
     agent_id = world.agent("a", Resources.parse("cpus:4000;mem:4096000"))
     roles = tuple(f"r{number:03}" for number in range(MAX_FEW if "oles" in str(cls.__annotations__) else 2))
     framework_id = world.framework("f", roles=roles)

@@ -68,9 +68,9 @@ def run() -> Iterator[Run]:
 
     def start(cgroup: Cgroup, script: str, **options: object) -> subprocess.Popen[bytes]:
         enter = 'echo 0 >"$0" || exit 99; ' + script
-        process = subprocess.Popen(["/bin/sh", "-c", enter, cgroup.procs_path], stderr=subprocess.DEVNULL, **options)  # type: ignore[call-overload]
+        process = subprocess.Popen(["/bin/sh", "-c", enter, cgroup.procs_path], stderr=subprocess.DEVNULL, **options)
         started.append(process)
-        return process  # type: ignore[no-any-return]
+        return process
 
     yield start
     for process in started:

@@ -20,7 +20,7 @@ libc = ctypes.CDLL(None, use_errno=True)
 
 def attempt(call: object) -> object:
     try:
-        return call()  # type: ignore[operator]
+        return call()
     except OSError as error:
         return errno.errorcode[error.errno or 0]
 

@@ -29,7 +29,7 @@ true
 def tried(run: Run, cgroup: Any) -> list[str]:
     process = run(cgroup, TRY, stdout=subprocess.PIPE)
     out, _ = process.communicate(timeout=50)
-    return out.decode().split()  # type: ignore[no-any-return]
+    return out.decode().split()
 
 
 def test_only_allowed_devices_can_be_used(tree: CgroupTree, run: Run) -> None:

@@ -74,7 +74,7 @@ class ProcessesBelow(ClusterProcesses):
 class Cluster(LocalCluster):
     """Begins without any process, in `directory` itself. `cli`, `json` and `spawn_cli` run commands against it."""
 
-    key_dir: Path  # pyright: ignore[reportIncompatibleVariableOverride]
+    key_dir: Path
 
     def __init__(self, directory: Path, keys: Path) -> None:
         super().__init__(

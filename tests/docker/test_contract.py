@@ -23,7 +23,7 @@ from tests.cluster.real_cluster import until
 from tests.docker.benches import SPEC, TASK, EngineBench, ImageBench, gate, launch_in_image
 from tests.docker.daemons import REGISTRY
 from tests.isolation import conformance
-from tests.isolation.conformance import *  # noqa: F403  # pyright: ignore[reportAssignmentType]
+from tests.isolation.conformance import *  # noqa: F403
 from tests.isolation.exec_sessions.port_bench import ID, RunningTask
 
 pytestmark = pytest.mark.cluster
@@ -40,7 +40,7 @@ def make_launch() -> conformance.Launch:
     return launch_in_image
 
 
-@pytest.mark.parametrize("status", [0, 1, 255])  # type: ignore[no-redef]
+@pytest.mark.parametrize("status", [0, 1, 255])
 def test_exit_status_is_reported(bench: ImageBench, status: int) -> None:
     """In place of the suite's test, whose command may end before the engine is asked for the pid."""
     assert bench.begin(f"echo ready; {gate('go')}; exit {status}") > 0
@@ -49,7 +49,7 @@ def test_exit_status_is_reported(bench: ImageBench, status: int) -> None:
     assert conformance.ended(bench, TASK) == ContainerExited(TASK, exit_status=status)
 
 
-def test_standard_input_arrives_once_and_in_order(bench: ImageBench) -> None:  # type: ignore[no-redef]
+def test_standard_input_arrives_once_and_in_order(bench: ImageBench) -> None:
     if isinstance(bench, EngineBench):
         pytest.skip("not applicable: the engine's containers take no input, see docs/operate/isolation.md")
     conformance.test_standard_input_arrives_once_and_in_order(bench, launch_in_image)

@@ -85,7 +85,7 @@ def test_links_are_followed_as_far_as_the_rule_says(
             if isinstance(expected, str):
                 assert place(open_inside(root, path, flags, links)) == expected
             else:
-                assert refused(lambda f=flags, r=links: open_inside(root, path, f, r)) == expected  # type: ignore[misc]
+                assert refused(lambda f=flags, r=links: open_inside(root, path, f, r)) == expected
 
 
 @pytest.mark.usefixtures("root")

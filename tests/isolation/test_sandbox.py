@@ -96,7 +96,7 @@ class Files:
         self.port = FileSandbox(self.work_dir, self.live.__contains__, self.caches)
 
         async def start() -> None:
-            self.port.start(self)  # type: ignore[arg-type]
+            self.port.start(self)
 
         self.loop.run_until_complete(start())
 

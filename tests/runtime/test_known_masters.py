@@ -41,7 +41,7 @@ def test_an_idle_client_follows_while_all_masters_go_and_believes_only_newer_lis
     publishers = {name: ListPublisher() for name in "abc"}
     for name, publisher in publishers.items():
         host = sim.world.add_host(name, node=f"tcp://{name}:5050")
-        host.add_port(MAILBOX, lambda publisher=publisher: publisher).start()  # type: ignore[misc]
+        host.add_port(MAILBOX, lambda publisher=publisher: publisher).start()
     known = KnownMasters(master_addresses("a"))
     follower = ListFollower(known)
     sim.world.add_host("client").add_port(MAILBOX, lambda: follower).start()

@@ -174,7 +174,7 @@ def test_while_the_disk_is_full_only_what_makes_space_leaves(monkeypatch: pytest
     class Keeper(Forwarder):
         def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
             super().on_message(ctx, sender, message)
-            ctx.send_at_once(PEER, ping(1000 + message.term))  # type: ignore[attr-defined]
+            ctx.send_at_once(PEER, ping(1000 + message.term))
 
     async def scenario() -> None:
         story: list[object] = []
@@ -185,7 +185,7 @@ def test_while_the_disk_is_full_only_what_makes_space_leaves(monkeypatch: pytest
             disk.full = True
             for number in (1, 2):
                 wire.deliver("forwarder", PEER, CLUSTER, "", ping(number))
-                await until(lambda number=number: (PEER, "forwarder", ping(1000 + number)) in story)  # type: ignore[misc]
+                await until(lambda number=number: (PEER, "forwarder", ping(1000 + number)) in story)
             assert not any((PEER, "forwarder", ping(number)) in story for number in (1, 2))
             disk.full = False
             story.clear()

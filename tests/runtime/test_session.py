@@ -354,7 +354,7 @@ def test_a_framework_runs_once_and_not_on_a_busy_loop(serve: Serve) -> None:
     run(framework, masters=node)
 
     with pytest.raises(ConfigError, match=r"framework: Idle is a class; give one object of it, Idle\(…\)"):
-        run(Idle, masters=node)  # type: ignore[type-var]
+        run(Idle, masters=node)
     with pytest.raises(LocalError, match="has run already"):
         run(framework, masters=node)
 

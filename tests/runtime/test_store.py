@@ -88,7 +88,7 @@ def test_a_bad_write_takes_none_of_its_batch(reopen: Open) -> None:
     with pytest.raises(LocalError, match="1 to 1024 characters"):
         store.apply([("a", "good", user("1")), ("a", "x" * (MAX_KEY_CHARS + 1), user("2"))])
     with pytest.raises(LocalError, match="'odd' of actor 'a'"):
-        store.apply([("a", "good", user("1")), ("a", "odd", UserRecord(object()))])  # type: ignore[arg-type]
+        store.apply([("a", "good", user("1")), ("a", "odd", UserRecord(object()))])
 
     assert store.load("a") == {}
 

@@ -211,7 +211,7 @@ def unstarted_tasks_are_launched_anew(patch: pytest.MonkeyPatch) -> None:
                 launch = LaunchContainer(
                     name, run.framework_id, run.task.command, run.task.resources, {"MESOS_TASK_ID": run.task.task_id}
                 )
-                ctx.send("/containerizer", launch)  # type: ignore[arg-type]
+                ctx.send("/containerizer", launch)
         return recover(self, ctx, message)
 
     patch.setattr(Recovery, "on_recovered", on_recovered)

@@ -146,7 +146,7 @@ def many_are_silent() -> None:
     sim.run(3)
     for _ in range(3):
         mine = sim.add_framework(lambda: Jobs(1, 1, failover_timeout_s=0))
-        sim.until(lambda mine=mine: mine.ended, 12)  # type: ignore[misc]
+        sim.until(lambda mine=mine: mine.ended, 12)
 
 
 def a_quota_is_removed() -> None:

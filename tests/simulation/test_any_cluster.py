@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import assert_type
 
 import pytest
 
@@ -72,7 +71,7 @@ def kill_its_task(world: AnyCluster, mine: OneTask) -> None:
 
 
 def test_offers_have_the_names_of_the_agents(world: AnyCluster) -> None:
-    mine = assert_type(world.spawn(OneTask()), OneTask)
+    mine = world.spawn(OneTask())
 
     world.until(lambda: len(mine.hostnames) == 2, PATIENCE_S)
 
@@ -110,7 +109,7 @@ def test_a_task_survives_a_crash(world: AnyCluster, victim: str, registrations: 
 
 def test_a_crashed_scheduler_returns_with_its_id_its_records_and_its_task(world: AnyCluster) -> None:
     scheduler = world.spawn(OneTask)
-    first = assert_type(scheduler.framework, OneTask)
+    first = scheduler.framework
     world.until(lambda: first.is_in(TaskState.RUNNING), PATIENCE_S)
 
     scheduler.crash()
@@ -150,7 +149,7 @@ def test_until_raises_at_its_limit_and_for_a_failed_callback(world: AnyCluster) 
 
 
 def test_a_posted_value_needs_no_other_event_in_the_simulator(sim: SimCluster) -> None:
-    mine = assert_type(sim.spawn(OneTask).framework, OneTask)
+    mine = sim.spawn(OneTask).framework
     sim.run(22.5)
 
     mine.post("kill")

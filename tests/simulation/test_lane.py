@@ -145,7 +145,7 @@ def test_calls_wait_for_an_unreachable_agent_for_a_limited_time(on_lane: bool, f
     assert world.lost() == ([number] if fate in ("dead host", "back too late") else [])
     if fate == "back too late":
         killed: list[str] = []
-        world.workers["calls-0"].on_kill = lambda task_id, grace_s: killed.append(task_id)  # type: ignore[method-assign]
+        world.workers["calls-0"].on_kill = lambda task_id, grace_s: killed.append(task_id)
         agent.start()
         sim.until(lambda: world.task_ids[number] in killed, 120)
 

@@ -56,8 +56,8 @@ def test_what_a_process_computes_holds_up_its_messages_and_keeps_their_order(cha
     charged = Charged(world, one.process, message_us=0) if charge else None
     began_us = world.now_us
     for term in range(5):
-        two.process.send_from("test", Address("/test"), "", one.address("busy"), Ping(Term(term)))  # type: ignore[union-attr]
-    two.process.transport.flush()  # type: ignore[union-attr]
+        two.process.send_from("test", Address("/test"), "", one.address("busy"), Ping(Term(term)))
+    two.process.transport.flush()
     world.run(1_000_000)
 
     assert [term for term, _ in listener.heard] == [0, 1, 2, 3, 4]

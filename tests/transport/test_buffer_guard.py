@@ -79,7 +79,7 @@ def test_unfinished_frames_without_a_key_are_closed_oldest_first_and_once(
                 stack.enter_context(socket.create_connection(("127.0.0.1", int(master.node.split(":")[2]))))
             )
             strangers[-1].sendall(GREETING + b"\x06" + (len(PART) + 1).to_bytes(8) + PART)
-            world.run_until(lambda count=count: master.transport._guard.handshakes._number == count)  # type: ignore[misc]
+            world.run_until(lambda count=count: master.transport._guard.handshakes._number == count)
         world.run_until(lambda: len(master.transport._guard.handshakes) == 2)
 
         strangers[0].settimeout(PATIENCE_S)
@@ -95,7 +95,7 @@ def test_a_client_is_cut_off_for_what_it_buffers_and_not_for_what_was_read(
     client, large = world.end(bob), FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), PART)
     for count in range(1, 9):
         client.send(address(master.node, "master"), large)
-        world.run_until(lambda count=count: len(master.delivered) == count)  # type: ignore[misc]
+        world.run_until(lambda count=count: len(master.delivered) == count)
     world.settle()
     connected(world, client, master)
     assert not client.lost

@@ -203,7 +203,7 @@ def test_mutated_frames_never_escape(data: st.DataObject) -> None:
     [
         ShutdownYourself(1 << 70),
         Pong(AgentId("\ud800")),
-        FromExecutor("f", "a", "e", b"x" * codec.MAX_MESSAGE_BYTES),  # type: ignore[arg-type]
+        FromExecutor("f", "a", "e", b"x" * codec.MAX_MESSAGE_BYTES),
     ],
     ids=["integer", "surrogate", "too long"],
 )
@@ -224,9 +224,9 @@ def test_what_cannot_travel_is_refused_and_leaves_no_trace(message: Message) -> 
 
 def test_a_batch_says_when_it_is_full() -> None:
     batch = codec.Batch()
-    batch.add("a", "b", "", FromExecutor("f", "a", "e", b"x" * (codec.FRAME_TARGET_BYTES - 200)))  # type: ignore[arg-type]
+    batch.add("a", "b", "", FromExecutor("f", "a", "e", b"x" * (codec.FRAME_TARGET_BYTES - 200)))
     assert not batch.full
-    batch.add("a", "b", "", FromExecutor("f", "a", "e", b"x" * 200))  # type: ignore[arg-type]
+    batch.add("a", "b", "", FromExecutor("f", "a", "e", b"x" * 200))
     assert batch.full
 
 

@@ -23,7 +23,7 @@ def parcel(node: str, first: int, count: int) -> Parcel:
 
 
 def numbers(envelopes: list[object]) -> list[int]:
-    return [envelope.message.term for envelope in envelopes]  # type: ignore[attr-defined]
+    return [envelope.message.term for envelope in envelopes]
 
 
 def test_a_short_question_waits_for_one_chunk_of_everybody_else() -> None:

@@ -83,7 +83,7 @@ def test_a_masters_own_key_outlives_a_rotation_and_can_be_revoked(world: ZmqWorl
         step(own)
         publish()
         sealing = load_keys(own).sealing_keys
-        world.run_until(lambda: all(one.transport.keys.sealing_keys == sealing for one in (a, b)))  # type: ignore[union-attr]  # noqa: B023
+        world.run_until(lambda: all(one.transport.keys.sealing_keys == sealing for one in (a, b)))  # noqa: B023
         assert len(sealing) == count
     assert heard_as(world, alice, a) == "alice" and not (alice.lost or b.node in a.lost)
 

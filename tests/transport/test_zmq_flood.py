@@ -240,7 +240,7 @@ def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(
     for count in range(1, 201):
         for found in master.delivered:
             master.send(found.sender, answer)
-        world.run_until(lambda count=count: len(reader.delivered) == count)  # type: ignore[misc]
+        world.run_until(lambda count=count: len(reader.delivered) == count)
         if len(master.lost) == 2:
             break
     world.run_until(lambda: len(master.lost) == 2)

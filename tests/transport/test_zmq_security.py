@@ -282,7 +282,7 @@ def test_a_peer_cannot_use_the_listeners_name(world: ZmqWorld, keys: Keys) -> No
     other.transport.node = Node(agent.node)
     where = address(agent.node, "agent")
     # To itself, by its name, it would not connect at all: by another name for the same place it does.
-    other.send(where.replace("127.0.0.1", "localhost"), Ping(Term(666)))  # type: ignore[arg-type]
+    other.send(where.replace("127.0.0.1", "localhost"), Ping(Term(666)))
     world.run_until(lambda: bool(other.lost))
 
     assert agent.transport.counters["refused.my-name"] == 1

@@ -38,7 +38,7 @@ def kinds(messages: list[Message]) -> list[type[Message]]:
 
 def measured(bench: Bench, **used_bytes: int) -> list[Message]:
     """Let the disk be full of these, after no old sandbox was found."""
-    names = {run.task.task_id: name for name, run in bench.agent.workload.containers.items()}  # type: ignore[union-attr]
+    names = {run.task.task_id: name for name, run in bench.agent.workload.containers.items()}
     sizes = (SandboxSize(names[task], size, 1, f"{size} bytes in x/y") for task, size in used_bytes.items())
     messages = bench.port(SandboxSizes(tuple(sizes)))
     if not messages:

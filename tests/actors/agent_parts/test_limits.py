@@ -69,7 +69,7 @@ def test_limits_go_to_the_container(bench: Bench) -> None:
 def test_an_agent_without_cgroups_drops_a_task_with_limits() -> None:
     bench = Bench(msgspec.structs.replace(SETTINGS, isolation="process"))
     bench.tell(M1, registered())
-    limited = msgspec.structs.replace(custom("b").executor, limits=LIMITS)  # type: ignore[type-var]
+    limited = msgspec.structs.replace(custom("b").executor, limits=LIMITS)
 
     pinned = command("d", limits=TaskLimits(pinned_cpus=1))
 

@@ -79,7 +79,7 @@ def test_tasks_of_a_refused_accept_are_asked_about_at_once() -> None:
 
     effects = bench.get(Refused("malformed", "Accept cannot be read: ...", about="Accept"))
 
-    assert sent(effects, Reconcile) == [Reconcile(bench.driver.link.framework_id, (("t1", AGENT),))]  # type: ignore[arg-type]
+    assert sent(effects, Reconcile) == [Reconcile(bench.driver.link.framework_id, (("t1", AGENT),))]
 
 
 @pytest.mark.parametrize(

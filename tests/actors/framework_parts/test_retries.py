@@ -173,7 +173,7 @@ def test_requests_are_repeated_until_they_are_confirmed() -> None:
     bench.get(OperationResult(OperationId("driver-3"), True))
     bench.get(OperationResult(OperationId("driver-4"), True))
     assert later(bench, 100 * CHANGE_REPEAT_US) == []
-    assert not bench.framework.named("on_operation")  # type: ignore[attr-defined]
+    assert not bench.framework.named("on_operation")
 
 
 def test_only_the_newest_request_about_a_role_counts() -> None:
@@ -228,10 +228,10 @@ def test_an_operation_without_an_answer_is_unknown_after_a_minute() -> None:
     bench.get(update())
 
     later(bench, ANSWER_LIMIT_US - 1)
-    assert bench.framework.named("on_operation") == []  # type: ignore[attr-defined]
+    assert bench.framework.named("on_operation") == []
     later(bench, 1)
 
-    ((result,),) = bench.framework.named("on_operation")  # type: ignore[attr-defined]
+    ((result,),) = bench.framework.named("on_operation")
     assert result.operation_id == "launch-1"
     assert result.ok is False
     assert result.reason == "unknown"

@@ -101,7 +101,7 @@ def test_a_deposed_master_forgets_and_a_new_term_starts_afresh() -> None:
     world.deliver(A, RegisterAgent(world.agent_info("a"), "reg-a", agent_id, term=world.master.term))
     assert [refused.reason for refused in world.take(A, Refused)] == ["not-leading"] * 2
     records = world.registry.state.records()
-    world.deliver(REGISTRY, Leading(Term(3), world.registry.state.cluster.cluster_id, records), "local")  # type: ignore[union-attr]
+    world.deliver(REGISTRY, Leading(Term(3), world.registry.state.cluster.cluster_id, records), "local")
     assert agent_id == next(iter(world.master.cluster.agents))
     assert world.master.term == 3
     assert framework in world.scheduling.state.frameworks

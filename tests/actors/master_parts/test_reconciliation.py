@@ -155,7 +155,7 @@ def test_a_history_keeps_its_beginning_and_its_end() -> None:
 
 
 def request(name: str, kind: str = "who") -> PendingRequest:
-    message = WhoLeads() if kind == "who" else Teardown("f")  # type: ignore[arg-type]
+    message = WhoLeads() if kind == "who" else Teardown("f")
     return PendingRequest(Address(f"{name}/x"), Principal("p"), message)
 
 

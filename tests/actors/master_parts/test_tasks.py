@@ -377,7 +377,7 @@ def test_offers_of_one_agent_are_used_together() -> None:
     framework = world.framework()
     [first] = world.offers()
     bigger = Resources.parse("cpus:3;mem:384")
-    world.master.scheduling.update_agent(first.agent_id, bigger, None)  # type: ignore[arg-type]
+    world.master.scheduling.update_agent(first.agent_id, bigger, None)
     world.advance(1_100)
     [second] = world.offers()
 

@@ -32,7 +32,7 @@ class Ended:
 
 
 @pytest.fixture
-def cli(capfd: pytest.CaptureFixture[str]):  # type: ignore[no-untyped-def]
+def cli(capfd: pytest.CaptureFixture[str]):
     """Run one command line in this process."""
 
     def run(*arguments: str) -> Ended:
@@ -90,7 +90,7 @@ def test_the_installed_command_and_the_module_are_the_same() -> None:
 # -- run
 
 
-def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
+def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytest.MonkeyPatch) -> None:
     from mesos_actor.apps.cli.submission import run as run_module
     from mesos_actor.features.job_client.shell import admission
     from mesos_actor.features.jobs.specs.jobs import BatchSpec
@@ -128,7 +128,7 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
 # -- help
 
 
-def test_help_lists_every_command(cli) -> None:  # type: ignore[no-untyped-def]
+def test_help_lists_every_command(cli) -> None:
     ended = cli("help", "--all")
 
     assert ended.status == 0
@@ -138,7 +138,7 @@ def test_help_lists_every_command(cli) -> None:  # type: ignore[no-untyped-def]
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_every_command_explains_itself(cli, command: str) -> None:  # type: ignore[no-untyped-def]
+def test_every_command_explains_itself(cli, command: str) -> None:
     ended = cli(command, "-h")
 
     assert ended.status == 0
@@ -147,12 +147,12 @@ def test_every_command_explains_itself(cli, command: str) -> None:  # type: igno
 
 
 @pytest.mark.parametrize("command", ["start", "run", "apply", "submit", "why", "completion"])
-def test_help_has_examples(cli, command: str) -> None:  # type: ignore[no-untyped-def]
+def test_help_has_examples(cli, command: str) -> None:
     assert "Example" in cli(command, "--help").out
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_prints_a_script(cli, shell: str) -> None:  # type: ignore[no-untyped-def]
+def test_completion_prints_a_script(cli, shell: str) -> None:
     ended = cli("completion", shell)
 
     assert ended.status == 0
@@ -243,7 +243,7 @@ WRONG = [
 
 
 @pytest.mark.parametrize(("arguments", "words"), WRONG, ids=[ascii(" ".join(words))[1:60] for words, _ in WRONG])
-def test_a_usage_error_is_one_line(cli, arguments: list[str], words: str) -> None:  # type: ignore[no-untyped-def]
+def test_a_usage_error_is_one_line(cli, arguments: list[str], words: str) -> None:
     wrong(cli(*arguments), words)
 
 
@@ -258,19 +258,19 @@ SPECS = {
 
 
 @pytest.mark.parametrize("text", SPECS)
-def test_submit_names_what_is_wrong_in_a_file(cli, tmp_path: Path, text: str) -> None:  # type: ignore[no-untyped-def]
+def test_submit_names_what_is_wrong_in_a_file(cli, tmp_path: Path, text: str) -> None:
     (tmp_path / "bad.spec").write_text(text)
 
     wrong(cli("submit", str(tmp_path / "bad.spec")), SPECS[text])
 
 
-def test_a_service_with_less_than_no_instances(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_a_service_with_less_than_no_instances(cli, tmp_path: Path) -> None:
     (tmp_path / "bad.toml").write_text('name = "x"\ncommand = ["true"]\ninstances = -1')
 
     wrong(cli("service", "apply", str(tmp_path / "bad.toml")), "instances: -1 is not from 0")
 
 
-def test_a_config_file_that_cannot_be_read_is_named(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_a_config_file_that_cannot_be_read_is_named(cli, tmp_path: Path) -> None:
     broken, unknown, binary = (tmp_path / name for name in ("broken.toml", "unknown.toml", "binary.toml"))
     broken.write_text("port = [")
     unknown.write_text("prot = 1")
@@ -282,7 +282,7 @@ def test_a_config_file_that_cannot_be_read_is_named(cli, tmp_path: Path) -> None
     wrong(cli("start", "--config", str(tmp_path)), "Is a directory")
 
 
-def test_variables_are_settings_too(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
+def test_variables_are_settings_too(cli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MESOS_ACTOR_PROT", "1")
     wrong(cli("start"), "'MESOS_ACTOR_PROT' is not a setting; did you mean 'MESOS_ACTOR_PORT'?")
     monkeypatch.delenv("MESOS_ACTOR_PROT")
@@ -290,7 +290,7 @@ def test_variables_are_settings_too(cli, monkeypatch: pytest.MonkeyPatch) -> Non
     wrong(cli("start"), "MESOS_ACTOR_PORT: 'many' is not a whole number")
 
 
-def test_a_client_option_can_be_a_variable(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
+def test_a_client_option_can_be_a_variable(cli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MESOS_ACTOR_MASTERS", "not a host")
     wrong(cli("status"), "masters: 'not a host' is not a host")
 
@@ -298,7 +298,7 @@ def test_a_client_option_can_be_a_variable(cli, monkeypatch: pytest.MonkeyPatch)
 # -- without a cluster
 
 
-def test_nobody_answers(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_nobody_answers(cli, tmp_path: Path) -> None:
     assert cli("init", "--key-dir", str(tmp_path / "keys")).status == 0
     ended = cli("status", "--masters", "127.0.0.1:1", "--timeout", "0.1", "--key-dir", str(tmp_path / "keys"))
 
@@ -319,7 +319,7 @@ def test_nobody_answers(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped
         (("service", "remove", "\udcff"), "framework_id"),
     ],
 )
-def test_a_question_that_cannot_be_asked_blames_nobody_else(cli, tmp_path: Path, arguments, field) -> None:  # type: ignore[no-untyped-def]
+def test_a_question_that_cannot_be_asked_blames_nobody_else(cli, tmp_path: Path, arguments, field) -> None:
     assert cli("init", "--key-dir", str(tmp_path / "keys")).status == 0
     options = ("--masters", "127.0.0.1:1", "--timeout", "0.2", "--key-dir", str(tmp_path / "keys"))
     at = 2 if arguments[0] == "service" else 1
@@ -329,7 +329,7 @@ def test_a_question_that_cannot_be_asked_blames_nobody_else(cli, tmp_path: Path,
     wrong(ended, f"{field}: '\\udcff' is not valid Unicode text; write it in UTF-8")
 
 
-def test_keys_that_are_not_there(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_keys_that_are_not_there(cli, tmp_path: Path) -> None:
     ended = cli("status", "--key-dir", str(tmp_path / "none"))
 
     assert ended.status == 1, ended
@@ -337,7 +337,7 @@ def test_keys_that_are_not_there(cli, tmp_path: Path) -> None:  # type: ignore[n
     assert f"no key in {tmp_path / 'none'}: ask an operator for an invitation" in ended.err
 
 
-def test_init_makes_a_key_once(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_init_makes_a_key_once(cli, tmp_path: Path) -> None:
     first, again = (cli("init", "--key-dir", str(tmp_path / "keys")) for _ in range(2))
     made = (tmp_path / "keys" / "cluster.key").read_bytes()
 
@@ -349,7 +349,7 @@ def test_init_makes_a_key_once(cli, tmp_path: Path) -> None:  # type: ignore[no-
 
 
 @pytest.mark.parametrize("client", [(), ("--client",)])
-def test_init_refuses_a_directory_that_every_other_command_would_refuse(cli, tmp_path: Path, client) -> None:  # type: ignore[no-untyped-def]
+def test_init_refuses_a_directory_that_every_other_command_would_refuse(cli, tmp_path: Path, client) -> None:
     (tmp_path / "open").mkdir(mode=0o755)
     ended = cli("init", *client, "--key-dir", str(tmp_path / "open"))
 
@@ -359,7 +359,7 @@ def test_init_refuses_a_directory_that_every_other_command_would_refuse(cli, tmp
     assert list((tmp_path / "open").iterdir()) == []
 
 
-def test_init_for_a_client_prints_the_line_for_the_operator(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_init_for_a_client_prints_the_line_for_the_operator(cli, tmp_path: Path) -> None:
     ended = cli("init", "--client", "--key-dir", str(tmp_path / "mine"))
 
     assert ended.status == 0
@@ -375,7 +375,7 @@ def test_a_closed_output_pipe_is_not_a_failure() -> None:
     assert done.stderr == ""
 
 
-def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
+def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     page = cli("help", "--all").out.splitlines()
     lines = [line.split(maxsplit=1)[1:] for line in page]

@@ -91,7 +91,7 @@ def test_only_the_own_agent_touches_the_keys_of_executors(tmp_path: Path, opened
     process, keys = agent(tmp_path), Keys()
     runtime = process._runtime()
     opened.append(runtime)
-    process.listener.transport = keys  # type: ignore[assignment]
+    process.listener.transport = keys
     port: Any = next(cell.port for cell in runtime._ports if cell.name == "containerizer")
     port._inner._inner._inner._reporter = ExitReporter(cast(Any, Quiet()), lambda: ())
     executor = ContainerId("e.0123456789ab")

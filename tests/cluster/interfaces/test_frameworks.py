@@ -343,7 +343,7 @@ def test_calls_print_and_work_where_the_program_does(
 
 def test_actors_print_and_work_where_the_program_does(unharmed: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     class Talker(Actor):
-        def say(self, text):  # type: ignore[no-untyped-def]
+        def say(self, text):
             print(text)
             return str(Path.cwd())
 
@@ -362,7 +362,7 @@ def test_output_that_no_reply_carries_reaches_only_the_owner(
     unharmed: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
     class Talker(Actor):
-        async def say(self, text):  # type: ignore[no-untyped-def]
+        async def say(self, text):
             print(text)
             if text == "parent":
                 await (await self.spawn(type(self))).ask("say", "child")

@@ -53,7 +53,7 @@ def leave_linux() -> None:
         for missing in set(declared(body, "linux")) - set(declared(body, "darwin")):
             vars(importlib.import_module(name)).pop(missing, None)
     for name in LINUX_PACKAGES:
-        sys.modules[name] = None  # type: ignore[assignment]
+        sys.modules[name] = None
     selectors.__dict__["DefaultSelector"] = selectors.PollSelector
     assert not any(hasattr(os, name) for name in ("O_PATH", "pidfd_open", "pipe2", "sched_getaffinity"))
 

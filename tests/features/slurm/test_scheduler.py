@@ -42,7 +42,7 @@ def test_each_ending_has_its_state_and_stops_no_other_task() -> None:
 
 def test_waiting_tasks_are_cancelled_and_the_rest_run() -> None:
     ran: list[int] = []
-    sim = slurm_cluster(lambda job: ran.append(job.array_index) or SECOND)  # type: ignore[func-returns-value]
+    sim = slurm_cluster(lambda job: ran.append(job.array_index) or SECOND)
     job = sbatch(sim, "-a 1-9%1 --hold")
     assert {"PENDING JobHeldUser"} == set(listed(sim).values())
     instruct(sim, job, "cancel", array="1-3,5-8")
@@ -99,7 +99,7 @@ def test_a_waiting_array_ends_with_the_cancellation_of_its_last_task(line: str, 
 
 def test_a_requeued_job_keeps_its_id_and_counts_its_restarts() -> None:
     seen: list[tuple[int, int]] = []
-    sim = slurm_cluster(lambda job: seen.append((job.job_id, job.restarts)) or FOREVER)  # type: ignore[func-returns-value]
+    sim = slurm_cluster(lambda job: seen.append((job.job_id, job.restarts)) or FOREVER)
     job = sbatch(sim, "-N 2")
     sim.run(3)
     instruct(sim, job, "requeue", tasks=["batch.0", "batch.1"])

@@ -46,7 +46,7 @@ class Bench:
             is_full=lambda _: self.refuses,
             schedule=lambda: self.schedule,
         )
-        self.port.start(self)  # type: ignore[arg-type]
+        self.port.start(self)
 
     def space(self, _path: Path) -> Space:
         self.looks += 1

@@ -68,7 +68,7 @@ def make_launch(request: pytest.FixtureRequest) -> MakeLaunch:
 
 @pytest.fixture
 def bench(real_bench: type[Any], engine: PretendedEngine, tmp_path: Path) -> Iterator[Any]:
-    class DockerBench(real_bench):  # type: ignore[misc]
+    class DockerBench(real_bench):
         commands = {
             "ignores TERM": Command(("ignores-term",)),
             "signal 9": Command(("signal-9",)),
@@ -154,9 +154,7 @@ def test_secrets_are_mounted_from_memory_for_any_user_of_the_image(
         shutil.rmtree(directory.parents[1])
 
 
-def test_standard_input_arrives_once_and_in_order(  # type: ignore[no-redef]
-    bench: Any, make_launch: MakeLaunch
-) -> None:
+def test_standard_input_arrives_once_and_in_order(bench: Any, make_launch: MakeLaunch) -> None:
     """In place of the suite's test: the one promise that this containerizer does not keep, and says so."""
     launch = make_launch(A, Command(("sleep", "1"), input=True))
     bench.send(launch)

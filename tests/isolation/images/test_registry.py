@@ -361,7 +361,7 @@ def test_a_teams_registry_cannot_send_the_agent_to_a_closed_address(
         url = f"{scheme}://{host}:{other.getsockname()[1]}/"
         for status in (302, 401):
             answer = {"status": status, "Location": url, "WWW_Authenticate": f'Bearer realm="{url}"'}
-            registry.fault = lambda handler, _path, answer=answer: handler.tell(**answer) or True  # type: ignore[misc]
+            registry.fault = lambda handler, _path, answer=answer: handler.tell(**answer) or True
             with pytest.raises(ImageError, match="may not connect"):
                 pull(**options)
             with other.accept()[0] as accepted:

@@ -190,7 +190,7 @@ def saved(tmp_path: Path, data: bytes) -> str:
 
 def test_bad_archives(tmp_path: Path) -> None:
     def named(manifest: str, *more: object) -> bytes:
-        return archive(member("manifest.json", manifest.encode()), *more)  # type: ignore[arg-type]
+        return archive(member("manifest.json", manifest.encode()), *more)
 
     loop = named('[{"Config": "a", "Layers": []}]', link("a", "b"), link("b", "a"))
     assert "more than 8 links from a file" in resolve_error(saved(tmp_path, loop))

@@ -125,7 +125,7 @@ class Outlet:
 def connected(tmp_path: Path, events: list[dict[str, Any]]) -> tuple[LauncherClient, Outlet, socket.socket]:
     """A client whose launcher is the other end of a pair of sockets, and has listed nothing."""
     client, outlet = LauncherClient(tmp_path, events.append, lambda _listing: None), Outlet()
-    client._outlet = outlet  # type: ignore[assignment]
+    client._outlet = outlet
     client._loop = Mock()
     client._descriptor = os.open(tmp_path, os.O_RDONLY)
     client._socket, launcher = socket.socketpair()
@@ -223,7 +223,7 @@ def test_a_launcher_that_does_not_answer_is_told_and_its_launches_go_elsewhere(t
 @pytest.mark.parametrize("cause", ["silent launcher", "new admission"])
 def test_launches_that_were_given_up_get_no_later_lease(tmp_path: Path, cause: str) -> None:
     client, outlet, launcher = connected(tmp_path, [])
-    client.flush = Mock()  # type: ignore[method-assign]
+    client.flush = Mock()
     until_us = outlet.now_us() + 3_600_000_000
     client.use_lease(Lease(1, until_us))
     client.launch("early", TRUE)

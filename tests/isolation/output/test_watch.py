@@ -62,7 +62,7 @@ class Bench:
         self.schedule = PretendedSchedule()
         self.inner = Inner()
         self.port = BoundedOutput(self.inner, OutputWatch(work_dir, limit, lambda: self.schedule))
-        self.port.start(self.inner)  # type: ignore[arg-type]
+        self.port.start(self.inner)
 
     def tell(self, message: Message, principal: str = "local") -> None:
         self.port.on_message(AGENT, "", Principal(principal), message)

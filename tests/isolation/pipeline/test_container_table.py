@@ -63,7 +63,7 @@ def cleaned(*container_ids: ContainerId) -> tuple[list[ContainerId], list[Contai
 
     async def clean() -> tuple[list[ContainerId], list[tuple[str, Any]]]:
         isolator, told = Forgetful(), Told(asyncio.get_running_loop())
-        cleaner = Cleaner(Isolation([before, isolator]), told, 1_000)  # type: ignore[arg-type]
+        cleaner = Cleaner(Isolation([before, isolator]), told, 1_000)
         for container_id in container_ids:
             cleaner.add(container_id)
         assert await asyncio.to_thread(isolator.again.wait, 10)

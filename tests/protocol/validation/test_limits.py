@@ -54,7 +54,7 @@ def test_limits_are_judged_beside_the_request(limits: TaskLimits, resources: str
 
 @pytest.mark.parametrize("field", sorted({*TaskLimits.__struct_fields__} - {"cpus_milli", "mem_bytes", "pids"}))
 def test_what_cannot_be_summed_is_no_limit_of_an_executors_task(field: str) -> None:
-    limits = TaskLimits(**{field: (HugePages(2 * MIB, 0),) if field == "hugetlb" else 1})  # type: ignore[arg-type]
+    limits = TaskLimits(**{field: (HugePages(2 * MIB, 0),) if field == "hugetlb" else 1})
 
     problem = executor_task_error(limits)
     assert problem == f"'{OWN_ONLY[field]}' is of a whole container, and this task's is its executor's; limit the " + (

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from http.client import HTTPException
 from typing import Any
 
-from pymesos import MesosSchedulerDriver  # pyright: ignore[reportMissingImports]
+from pymesos import MesosSchedulerDriver
 
 AMOUNTS = {"cpus": 2, "mem": 64}
 """A full cluster frees one cpu at a time, so capacity must gather for such a task."""

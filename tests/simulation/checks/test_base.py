@@ -182,7 +182,7 @@ def test_a_planted_bug_is_found(
 
 
 def test_every_invariant_has_been_seen_to_fire() -> None:
-    cases = test_a_planted_bug_is_found.pytestmark[0].args[1]  # type: ignore[attr-defined]
+    cases = test_a_planted_bug_is_found.pytestmark[0].args[1]
 
     in_other_files = {
         "ephemeral-hosts-take-what-fits",

@@ -79,7 +79,7 @@ def race(seed: int) -> None:
         leader = next(master for master in sim.masters if master.leads)
         for _ in range(3):
             joiners.append(joiner := Joiner([master.address for master in sim.masters], key(len(joiners))))
-            sim.world.add_host(f"new{len(joiners)}", principal=INVITED).spawn("join", lambda one=joiner: one).start()  # type: ignore[misc]
+            sim.world.add_host(f"new{len(joiners)}", principal=INVITED).spawn("join", lambda one=joiner: one).start()
         sim.run(0.0005 * (1 + (seed + 3 * wave) % 10))
         leader.crash()
         sim.run(1)

@@ -16,7 +16,7 @@ from tests.simulation.cluster.team_scene import ID, ask
 
 
 def why(sim: SimCluster, principal: str, owner: str) -> list[Any]:
-    name = list(sim.leader.cluster.frameworks_of[owner])[-1].framework_id  # type: ignore[index]
+    name = list(sim.leader.cluster.frameworks_of[owner])[-1].framework_id
     return [json.loads(row) for row in ask(sim, principal, Query(ID, "why", {"framework_id": name})).rows]
 
 

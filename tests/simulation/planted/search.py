@@ -55,7 +55,7 @@ def plant(*bugs: Bug) -> None:
             source = source.replace(bug.old, bug.new)  # of two bugs in the same text, the first is planted
         return compile(source, loader.path, "exec")
 
-    importlib.machinery.SourceFileLoader.get_code = get_changed_code  # type: ignore[method-assign, assignment]
+    importlib.machinery.SourceFileLoader.get_code = get_changed_code
 
 
 def play_here(seed: int, names: Sequence[str]) -> None:

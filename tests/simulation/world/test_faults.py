@@ -31,7 +31,7 @@ ROOT = Path(__file__).resolve().parents[3]
 
 def busy(**arguments: object) -> SimCluster:
     """A batch of twenty tasks on two agents."""
-    sim = cluster(agents=2, **arguments)  # type: ignore[arg-type]
+    sim = cluster(agents=2, **arguments)
     sim.play([workload.RunJob(0, workload.sleepers(20, 1), attached=True)])
     sim.run(0.01)
     return sim
@@ -263,11 +263,11 @@ def test_names_are_taken_with_and_without_a_hyphen_and_from_what_runs_there() ->
 )
 def test_an_invalid_fault_is_refused_with_the_fix(add: object, told: str) -> None:
     sim = cluster(agents=2)
-    sim.mine = sim.spawn(Jobs(1, 1))  # type: ignore[attr-defined]
+    sim.mine = sim.spawn(Jobs(1, 1))
     sim.run(5)
 
     with pytest.raises(ConfigError, match=told):
-        add(sim)  # type: ignore[operator]
+        add(sim)
 
 
 def test_the_rare_branches_that_can_be_named_are_those_of_the_code() -> None:

@@ -69,7 +69,7 @@ def test_a_warning_is_shown_while_its_cause_lasts() -> None:
         text = "" if name == "good" else "tasks are not kept apart" if name < "h5" else f"{name} is odd"
         return replace(plain(name, resources), isolation="process", warning=text)
 
-    world.agent_info = warned  # type: ignore[method-assign]
+    world.agent_info = warned
     for name in ("good", "h1", "h2", "h3", "h4", *(f"h{number}" for number in range(50, 60))):
         world.agent(name)
 

@@ -254,7 +254,7 @@ def test_an_agent_that_misses_its_pings_is_unreachable_and_its_tasks_with_it() -
     world.advance(4_100)
 
     assert kept(world, agent_id).state == "unreachable"
-    sent = list(world.inbox[F])  # type: ignore[index]
+    sent = list(world.inbox[F])
     assert [m.reason for m in sent if isinstance(m, Rescind)] == ["agent-lost"]
     assert [agent_id] == [m.agent_id for m in sent if isinstance(m, AgentLost)]
     [status] = world.updates()
@@ -326,7 +326,7 @@ def test_an_unreachable_agent_returns_with_its_tasks() -> None:
     world.agent(agent_id=agent_id, tasks=[report(framework)])
 
     assert kept(world, agent_id).state == "admitted"
-    sent = list(world.inbox[F])  # type: ignore[index]
+    sent = list(world.inbox[F])
     [status] = world.updates()
     assert status.state == TaskState.RUNNING
     assert status.reason == Reason.AGENT_REREGISTERED

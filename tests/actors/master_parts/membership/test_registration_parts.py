@@ -93,7 +93,7 @@ def test_repeated_and_stale_parts_are_ignored() -> None:
 
     for part in (last, first, first, stale):
         world.deliver(A, part)
-    assert world.inbox[A] == [RegistrationPartReceived(7, 50)]  # type: ignore[index]
+    assert world.inbox[A] == [RegistrationPartReceived(7, 50)]
     world.deliver(A, last)
 
     assert world.one(A, Registered).attempt == 7
@@ -142,7 +142,7 @@ def test_an_agent_that_lacks_more_tasks_than_a_reply_names_must_register_again(m
 
     world.agent(agent_id=agent_id)
 
-    reply, ping = world.inbox[A]  # type: ignore[index]
+    reply, ping = world.inbox[A]
     assert isinstance(reply, Registered) and reply.missing_tasks == reply.launched
     assert len(reply.launched) == 2
     assert ping == Ping(world.master.term, connected=False)

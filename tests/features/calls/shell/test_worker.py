@@ -101,7 +101,7 @@ class Worker(EffectsBench[ExecutorActor]):
         self.executor = CallableExecutor(sandbox, start or CalledHere)
         # Held until `posted`: a quick slot's outcome would otherwise be handled in the event that started its call.
         self.outcomes: SimpleQueue[Any] = SimpleQueue()
-        self.executor.post = lambda value: self.outcomes.put(value)  # type: ignore[method-assign]
+        self.executor.post = lambda value: self.outcomes.put(value)
         driver = ExecutorActor(self.executor, SIDE, FRAMEWORK, INFO.executor_id, ContainerId("c"))
         super().__init__(driver, "peer:e/executor", seed=1)
         self.now_us = 1

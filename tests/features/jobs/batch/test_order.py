@@ -212,7 +212,7 @@ def test_each_instance_waits_for_the_one_of_its_index() -> None:
     batch.apply_status(status(tasks[1], FINISHED))
     assert ids(place(batch)) == ["b.1"]
     for task_id in ("b.1", "b.2"):
-        batch.apply_status(status(task_id, FINISHED))  # type: ignore[arg-type]
+        batch.apply_status(status(task_id, FINISHED))
 
     assert play(batch) == ["c.1", "c.2", "d.0"]
     assert batch.outcome == "failed: a.0: status 1"

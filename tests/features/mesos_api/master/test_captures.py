@@ -138,7 +138,7 @@ def plain_framework(world: World, name: str, framework_id: str = "") -> Framewor
     """One that speaks Mesos' API and has no capabilities."""
     info = FrameworkInfo(name, "root", capabilities=(), failover_timeout_ms=60_000)
     world.deliver(f"peer:{name}/framework", Subscribe(info, FrameworkId(framework_id), operation_id=OperationId(name)))
-    return [one for one in world.inbox[f"peer:{name}/framework"] if isinstance(one, Subscribed)][-1].framework_id  # type: ignore[index]
+    return [one for one in world.inbox[f"peer:{name}/framework"] if isinstance(one, Subscribed)][-1].framework_id
 
 
 def idle() -> Cluster:

@@ -191,8 +191,8 @@ def test_a_request_is_said_again_until_a_leader_answers(cluster: Cluster) -> Non
     cluster.advance(2_000)
 
     (answer,) = cluster.to_http
-    assert answer.exchange == exchange  # type: ignore[attr-defined]
-    assert answer.status == 200  # type: ignore[attr-defined]
+    assert answer.exchange == exchange
+    assert answer.status == 200
     assert cluster.ask("/weights").text == '[{"role":"w","weight":2.0}]'
 
 
@@ -225,4 +225,4 @@ def test_a_request_that_nobody_answers_is_given_up(cluster: Cluster) -> None:
     cluster.advance(70_000)
 
     (answer,) = cluster.to_http
-    assert answer.status == 503  # type: ignore[attr-defined]
+    assert answer.status == 503

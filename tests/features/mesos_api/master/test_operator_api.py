@@ -76,7 +76,7 @@ def test_streams_end_when_another_master_leads(cluster: Cluster) -> None:
     cluster.world.start()
     cluster.advance(20_000)
 
-    assert cluster.to_http[-1].last  # type: ignore[attr-defined]
+    assert cluster.to_http[-1].last
     assert cluster.told(listen(cluster))[0]["type"] == "SUBSCRIBED"
 
 

@@ -39,7 +39,7 @@ class DriverBench(Bench):
 
     principal = Principal("alice")
 
-    def call(self, kind: str, peer: str = DRIVER, framework: bool = True, **payload: Any) -> int:  # type: ignore[override]
+    def call(self, kind: str, peer: str = DRIVER, framework: bool = True, **payload: Any) -> int:
         """Send a call; the status of the answer."""
         call = {"type": kind, kind.lower(): payload} | ({"framework_id": {"value": FRAMEWORK}} if framework else {})
         return self.send("mesos.scheduler.Call", call, peer)

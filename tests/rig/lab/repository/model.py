@@ -1,6 +1,6 @@
 """A small language model, which guesses a text's next byte from the bytes before it."""
 
-from torch import nn  # pyright: ignore[reportMissingImports]  # only the image has it
+from torch import nn
 
 CONTEXT_BYTES = 12
 EMBEDDING_WIDTH = 24

@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-import torch  # pyright: ignore[reportMissingImports]  # only the image has it
+import torch
 from model import CONTEXT_BYTES, make_model
 
 STEPS = 200

@@ -13,7 +13,7 @@ from mesos_actor.protocol.messages.values import DirectOutput
 
 MAX_NOTE_BYTES = 8 << 10
 """The most bytes that are read of a note about redirected output."""
-_NOTE = re.compile(rb"(\d{1,20}) (\d{1,20}) (\d{1,18}) (\d{1,18}) (/[^\0]{,4000})")
+_NOTE = re.compile(rb"(\d{,20}) (\d{,20}) (\d{1,18}) (\d{1,18}) (/[^\0]{,4000})")
 
 
 def parse_note(note: bytes, owner: int = -1) -> DirectOutput | None:

@@ -1,7 +1,7 @@
 """The registry as one file, for backup and restore: a JSON document that people can read and programs can compare.
 
     {"format": "mesos-actor registry", "version": 1, "cluster_id": ..., "index": ..., "term": ..., "digest": ...,
-     "exported_us": ..., "records": [
+     "exported_us": ..., "written_by": ..., "records": [
     {"t": "ClusterRecord", ...},
     ...
     ]}
@@ -77,6 +77,8 @@ class Backup(msgspec.Struct, frozen=True):
     records: ClusterRecords
     digest: str = ""
     """A hash of term and records (see `digest`), which detects lost or changed records."""
+    written_by: str = ""
+    """The release in whose formats the records and the history are; empty: the cluster's own record tells."""
 
 
 class _Header(msgspec.Struct):
@@ -86,21 +88,33 @@ class _Header(msgspec.Struct):
     version: int = 0
 
 
+class _RawRecords(msgspec.Struct):
+    records: list[msgspec.Raw]
+
+
 _encoder = msgspec.json.Encoder(order="deterministic")
 _headers = msgspec.json.Decoder(_Header)
 _backups = msgspec.json.Decoder(Backup)
 
 
-def encode_backup(records: Iterable[AnyClusterRecord], index: int, term: int, now_us: int) -> bytes:
-    """Encode a backup file. It is written even without a ClusterRecord, but is then refused when read."""
+def encode_backup(
+    records: Iterable[AnyClusterRecord], index: int, term: int, now_us: int, written_by: str | None = None
+) -> bytes:
+    """Encode a backup file. It is written even without a ClusterRecord, but is then refused when read. `written_by`
+    is this release by default."""
     text = bytearray()
-    for _ in encode_in_steps(list(records), index, term, now_us, text):
+    for _ in encode_in_steps(list(records), index, term, now_us, text, written_by):
         pass
     return bytes(text)
 
 
 def encode_in_steps(
-    records: Sequence[AnyClusterRecord], index: int, term: int, now_us: int, text: bytearray
+    records: Sequence[AnyClusterRecord],
+    index: int,
+    term: int,
+    now_us: int,
+    text: bytearray,
+    written_by: str | None = None,
 ) -> Iterator[int]:
     """Append the result of `encode_backup` to `text`. Each step encodes one record, and yields that size in bytes."""
     state = _new_hash(term)
@@ -109,7 +123,9 @@ def encode_in_steps(
         yield len(line)
     cluster_id = next((record.cluster_id for record in records if isinstance(record, ClusterRecord)), "")
     head = {"format": FORMAT, "version": VERSION, "cluster_id": cluster_id, "index": index, "term": term}
-    text += msgspec.json.encode({**head, "digest": state.hexdigest(), "exported_us": now_us})[:-1] + b',"records":[\n'
+    head |= {"digest": state.hexdigest(), "exported_us": now_us}
+    head["written_by"] = str(releases.THIS) if written_by is None else written_by
+    text += msgspec.json.encode(head)[:-1] + b',"records":[\n'
     for number, record in enumerate(records):
         line = _encoder.encode(record)
         text += b",\n" + line if number else line
@@ -136,22 +152,23 @@ def decode_backup(data: bytes) -> Backup:
     except _BAD_DATA as error:
         raise _unreadable(str(error)) from None
     for record in backup.records:
-        if isinstance(record, ClusterRecord):
-            _check_release(releases.parse_release(record.release))
+        if isinstance(record, ClusterRecord) and releases.parse_release(record.release) > releases.THIS:
+            _refuse("release", record.release, f"is newer than this release, {releases.THIS}", _NEWER)
 
     check(backup)
-    if backup.digest != (found := digest(backup)):
+    if backup.digest != (found := _digest_as_written(backup, data)):
         _refuse("digest", backup.digest, f"is not that of the records, {found}", _DAMAGED)
     return backup
 
 
-def _check_release(release: releases.Release) -> None:
-    """Raise InvalidInput unless this release may use the work directory that the backup would give."""
-    if release > releases.THIS:
-        _refuse("release", str(release), f"is newer than this release, {releases.THIS}", _NEWER)
-    if not releases.are_neighbours(release, releases.THIS):
-        fix = f"restore it with mesos-actor {release}, and then upgrade one release at a time"
-        _refuse("release", str(release), f"is too old for this release, {releases.THIS}", fix)
+def _digest_as_written(backup: Backup, data: bytes) -> str:
+    """The digest of the file's own records. Another release may have had other fields, or another order of them."""
+    raw_records = msgspec.json.decode(data, type=_RawRecords).records
+    by_key = dict(zip(map(key_of, backup.records), raw_records, strict=True))
+    state = _new_hash(backup.term)
+    for key in sorted(by_key):
+        state.update(b"\n" + msgspec.json.encode(msgspec.json.decode(by_key[key])))
+    return state.hexdigest()
 
 
 def digest(backup: Backup) -> str:

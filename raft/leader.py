@@ -362,7 +362,7 @@ class Leadership:
             waiting.proposed = True
             command = ReplaceMember(waiting.name, waiting.storage_id, int(now_s * 1_000_000))
             operation_id = OperationId(f"replace {waiting.name} {waiting.storage_id}")
-            proposal = Proposal(operation_id, Term(engine.term), command, version=self._replica.members.version)
+            proposal = Proposal(operation_id, Term(engine.term), command)
             self._replica.submit(encode_proposal(proposal))
             self.flush()
 

@@ -15,6 +15,7 @@ Nothing is durable until `sync`; call it before sending a message or reply. The 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from pathlib import Path
 from typing import overload
 
@@ -25,7 +26,7 @@ from mesos_actor.protocol.errors import InternalError, LocalError, StorageError
 from mesos_actor.protocol.messages.records import Location
 from mesos_actor.raft.files import Files
 from mesos_actor.raft.segment import (
-    MAX_COMMAND_BYTES,
+    MAX_ENTRY_BYTES,
     MAX_VOTE_BYTES,
     REPAIR,
     AnyRecord,
@@ -47,7 +48,7 @@ from mesos_actor.runtime.storage.high_water import decode_mark, encode_mark
 
 __all__ = [
     "ALONE",
-    "MAX_COMMAND_BYTES",
+    "MAX_ENTRY_BYTES",
     "SEGMENT_BYTES",
     "Entry",
     "Identity",
@@ -348,8 +349,8 @@ class Journal:
 
     def add(self, command: bytes, idx: int, term: int) -> None:
         """Append an entry. Raises LocalError when the command is too large, InternalError when it leaves a hole."""
-        if len(command) > MAX_COMMAND_BYTES:
-            raise LocalError(f"command: has {len(command)} bytes; at most {MAX_COMMAND_BYTES} can be kept")
+        if len(command) > MAX_ENTRY_BYTES:
+            raise LocalError(f"command: has {len(command)} bytes; at most {MAX_ENTRY_BYTES} can be kept")
         if idx != self.last_index + 1:
             raise InternalError(f"entry {idx} was to follow entry {self.last_index}")
         if idx <= self._runs[-1].header.index:
@@ -413,6 +414,20 @@ class Journal:
         preserved. Raises StorageError."""
         self._start_new_log(self._segments[-1].header.sequence + 1, index, term)
         self._drop(len(self._segments) - 1)
+
+    def encode_replacement(self, sequence: int, index: int, term: int, entries: Iterable[Entry]) -> bytes:
+        """Return a segment that replaces the whole log by `entries`, which follow the entry `index` of `term`. Term and
+        vote are preserved. Raises StorageError for an entry that is too large."""
+        header = self._header(sequence, index, term, reset=True)
+        segment = bytearray(encode_header(header))
+        for command, its_index, its_term in entries:
+            if len(command) > MAX_ENTRY_BYTES:
+                raise StorageError(
+                    f"entry {its_index}: has {len(command)} bytes; at most {MAX_ENTRY_BYTES} can be kept"
+                )
+            # Each record is a batch of its own, so that damage is never taken for a torn write.
+            segment += encode_record(EntryRecord(its_index, its_term, command), header.seed, len(segment))
+        return bytes(segment)
 
     # -- segments -----------------------------------------------------------------------------------------------------
 

@@ -16,7 +16,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import OperationId, Term
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, WAITING, Origin
-from mesos_actor.protocol.messages.registry import BASE_VERSION, ChangeMembers
+from mesos_actor.protocol.messages.registry import ChangeMembers
 from mesos_actor.raft.log import ALONE, Journal
 from mesos_actor.raft.membership import Membership
 from mesos_actor.raft.progress import EncodedSnapshot, FollowerProgress
@@ -275,6 +275,4 @@ class MemberChanges:
         replica = self._replica
         self._change = None
         command = ChangeMembers(tuple(sorted(disks.items())), replica.now_us)
-        replica.submit(
-            encode_proposal(Proposal(OperationId("members"), Term(replica.engine.term), command, version=BASE_VERSION))
-        )
+        replica.submit(encode_proposal(Proposal(OperationId("members"), Term(replica.engine.term), command)))

@@ -32,9 +32,8 @@ from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.ids import ClusterId, Term
 from mesos_actor.protocol.messages.raft import Hello, Origin
-from mesos_actor.protocol.messages.registry import BASE_VERSION
 from mesos_actor.raft.log import ALONE, Identity
-from mesos_actor.raft.state_machine import FORMAT_VERSION, NamedDisks, RegistryStateMachine, disks_named_in
+from mesos_actor.raft.state_machine import NamedDisks, RegistryStateMachine, disks_named_in
 
 _CHANGING = (b"FoundCluster", b"ReplaceMember", b"ChangeMembers")
 MAX_CONTACTS = 64
@@ -252,7 +251,7 @@ class Membership:
         self.unsaved = True
         return True
 
-    # -- versions ------------------------------------------------------------------------------------------------------
+    # -- releases ------------------------------------------------------------------------------------------------------
 
     def heard(self, peer: str, origin: Origin) -> None:
         """Record the release of `peer`."""
@@ -269,11 +268,6 @@ class Membership:
     @property
     def is_upgrade_finished(self) -> bool:
         return releases.parse_release(self.cluster_release) >= releases.THIS
-
-    @property
-    def version(self) -> int:
-        """The version of the rules to write as leader: the previous release's, until the upgrade is finished."""
-        return FORMAT_VERSION if self.is_upgrade_finished else BASE_VERSION
 
     # -- Hello messages -----------------------------------------------------------------------------------------------
 

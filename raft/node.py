@@ -584,7 +584,7 @@ class RegistryPort:
         elif replica.leadership.transferring or self._held:
             self._held.append((sender, message))
         else:
-            proposal = proposal_of(message, replica.members.version)
+            proposal = proposal_of(message)
             data = encode_proposal(proposal)
             if problem := entry_error(proposal.command, len(data)) or self._release_error(proposal.command):
                 self._refuse(sender, message.operation_id, "invalid", problem)
@@ -648,7 +648,7 @@ class RegistryPort:
             self._outlet.now_us(),
             replica.members.cluster_release,
         )
-        proposal = Proposal(OperationId("found"), Term(term), command, version=replica.members.version)
+        proposal = Proposal(OperationId("found"), Term(term), command)
         replica.submit(encode_proposal(proposal))
         self._settle_later()
         replica.leadership.flush()

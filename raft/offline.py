@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import ConfigError, InvalidInput, StorageError
 from mesos_actor.protocol.ids import Term
 from mesos_actor.protocol.keys import PAGE_KINDS
@@ -21,10 +22,10 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.raft.backup import Backup, digest
 from mesos_actor.raft.files import DirectoryFiles, Files
-from mesos_actor.raft.log import Identity, Journal, read_identity, write_identity
+from mesos_actor.raft.log import Entry, Identity, Journal, read_identity, write_identity
 from mesos_actor.raft.open_directory import names_of
 from mesos_actor.raft.snapshot import Snapshot, SnapshotStore
-from mesos_actor.raft.state_machine import Image, RegistryStateMachine, encode_image
+from mesos_actor.raft.state_machine import FORMAT_VERSION, Image, RegistryStateMachine, encode_image
 
 ID_GAP = 100_000
 """The number of ids that an import skips, so that those of agents and frameworks admitted after the backup are not
@@ -36,45 +37,51 @@ FIRST_INDEX = 2
 """The index of an imported registry's initial state: one after that of the empty log."""
 
 
-def export_directory(path: Path, now_us: int) -> tuple[Backup, str]:
+def export_directory(path: Path, now_us: int, machine: RegistryStateMachine | None = None) -> tuple[Backup, str]:
     """Export the snapshot and all log entries, committed or not, up to the first damage. Returns the backup and a
-    description of the damage, empty if none. Raises StorageError if the directory is in use or unreadable, InvalidInput
-    if it is missing or empty."""
+    description of the damage, empty if none. `machine` is the empty state machine that applies them. Raises
+    StorageError if the directory is in use or unreadable, InvalidInput if it is missing or empty."""
     if not path.is_dir():
         raise InvalidInput(f"{path}: there is no registry here; name the work directory of a stopped master")
     with closing(DirectoryFiles(path)) as files:
-        return _read(path, files, now_us)
+        return _read(path, files, now_us, machine or RegistryStateMachine())
 
 
-def _read(path: Path, files: Files, now_us: int) -> tuple[Backup, str]:
+def read_replica(files: Files, journal: Journal) -> tuple[Snapshot | None, list[Entry]]:
+    """Return the newest intact snapshot, and the log's entries after it. Raises StorageError if there is a gap."""
+    snapshots = SnapshotStore(files)
+    snapshot, _ = snapshots.load()
+    index = snapshot.index if snapshot else 1
+    if journal.first_index > index:
+        gap = f"the log begins after entry {journal.first_index}, and no snapshot reaches so far"
+        raise StorageError(f"{snapshots.damage or 'registry'}: {gap}")
+
+    # A replica that crashed between saving a leader's snapshot and resetting its log ignores that log.
+    if snapshot is not None and journal.term_at(index) != snapshot.term:
+        return snapshot, []
+    return snapshot, journal.entries(index + 1, 1 << 62)
+
+
+def _read(path: Path, files: Files, now_us: int, machine: RegistryStateMachine) -> tuple[Backup, str]:
     identity = read_identity(files)
     if identity is None:
         raise InvalidInput(f"{path}: there is no registry here; name the work directory of a stopped master")
     journal = Journal.open(files, identity, salvage=True)
-    machine = RegistryStateMachine()
-    snapshots = SnapshotStore(files)
-    snapshot, fell_back = snapshots.load()
-    applied = journal.first_index
-    of_term = 0
+    snapshot, entries = read_replica(files, journal)
+
+    applied, of_term = journal.first_index, 0
     if snapshot is not None:
         machine.restore(snapshot.state)
-        applied = snapshot.index
-        of_term = snapshot.term
-    if journal.first_index > applied or (snapshot is None and fell_back):
-        where = path / snapshots.damage
-        raise StorageError(f"{where}: the log begins after entry {journal.first_index}, and no snapshot reaches so far")
-    if snapshot is None or journal.term_at(applied) == of_term:
-        for data, index, term in journal.entries(journal.first_index + 1, 1 << 62):
-            if index > applied:
-                machine.apply(term, data)
-                applied = index
-                of_term = term
-    # Otherwise the replica crashed between saving a leader's snapshot and resetting its log. Ignore that log, as the
-    # replica itself would.
+        applied, of_term = snapshot.index, snapshot.term
+    for data, index, term in entries:
+        machine.apply(term, data)
+        applied, of_term = index, term
+
     records = machine.state.records()
     if machine.state.cluster is None:
         raise InvalidInput(f"{path}: this registry was never used; there is nothing to export")
-    return Backup(machine.state.cluster.cluster_id, applied, Term(of_term), now_us, records), journal.lost
+    cluster_id = machine.state.cluster.cluster_id
+    return Backup(cluster_id, applied, Term(of_term), now_us, records, written_by=str(releases.THIS)), journal.lost
 
 
 def _records_for_import(backup: Backup) -> ClusterRecords:
@@ -124,7 +131,8 @@ def import_directory(path: Path, backup: Backup, member: str, members: tuple[str
 def import_files(files: Files, backup: Backup, identity: Identity, now_us: int) -> None:
     """Write the replica of `import_directory` into empty `files`."""
     term = max(1, backup.term)
-    SnapshotStore(files).save(Snapshot(FIRST_INDEX, term, encode_image(Image(_records_for_import(backup)))))
+    image = Image(_records_for_import(backup), version=FORMAT_VERSION)
+    SnapshotStore(files).save(Snapshot(FIRST_INDEX, term, encode_image(image)))
     journal = Journal.create(files, identity)
     journal.setCurrentTerm(max(term, now_us // 1_000_000), None)
     journal.sync()

@@ -45,8 +45,6 @@ from mesos_actor.protocol.passed_variables import is_passed
 from mesos_actor.protocol.validation.access import make_teams
 from mesos_actor.raft.accounts import Accounts, RegistryUsage, size_of
 
-VERSION = 9
-"""The version of the rules for applying commands; all masters apply a command with the same version."""
 MAX_AGENTS = 100_000
 """The most agents in the registry, of every state. At the limit, a lost ephemeral one is forgotten (Mesos:
 --registry_max_agent_count).
@@ -86,11 +84,7 @@ class NotApplied(msgspec.Struct, frozen=True, gc=False):
 class RegistryState:
     """The registry's state in memory: all committed records that have not been deleted. Only `apply` changes them."""
 
-    def __init__(
-        self, max_agents: int = MAX_AGENTS, max_frameworks: int = MAX_FRAMEWORKS, version: int = VERSION
-    ) -> None:
-        self.version = version
-        """The version of the rules; never decreases."""
+    def __init__(self, max_agents: int = MAX_AGENTS, max_frameworks: int = MAX_FRAMEWORKS) -> None:
         self.max_agents = max_agents
         self.max_frameworks = max_frameworks
         self.max_bytes = MAX_STATE_BYTES
@@ -129,10 +123,9 @@ class RegistryState:
         max_agents: int = MAX_AGENTS,
         max_frameworks: int = MAX_FRAMEWORKS,
         size_bytes: int | None = None,
-        version: int = VERSION,
     ) -> RegistryState:
         """Build the state from `records`. Pass `size_bytes` if known, because measuring is slow."""
-        state = cls(max_agents, max_frameworks, version)
+        state = cls(max_agents, max_frameworks)
         for record in records:
             state._enter(record)
             taken = state.accounts.add(record) if isinstance(record, FrameworkRecord) else 0

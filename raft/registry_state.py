@@ -64,6 +64,7 @@ from mesos_actor.protocol.messages.registry import (
     RemoveFramework,
     RemoveKeys,
     ReplaceMember,
+    RewriteRecords,
     SecretRecord,
     SetAccess,
     SetCordon,
@@ -92,7 +93,7 @@ from mesos_actor.protocol.validation.hosts import MAX_POOLS, NOT_CORDONED, chang
 from mesos_actor.protocol.validation.quotas import update_error
 from mesos_actor.protocol.validation.time_limits import time_limits_error
 from mesos_actor.raft.registry_records import MAX_BATCHES, Applied, NotApplied, RegistryState, passed_bytes
-from mesos_actor.raft.rules import key_rules
+from mesos_actor.raft.rules import key_rules, rewrite_rules
 from mesos_actor.raft.rules.command_rules import (
     existing_job,
     info_error,
@@ -768,6 +769,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     AppendToJob: _append_to_job,
     TransferJob: _transfer_job,
     RaiseRelease: _raise_release,
+    RewriteRecords: rewrite_rules.rewrite_records,
     EndRestoreHold: _end_restore_hold,
     SetJobWait: _set_job_wait,
     SetWeight: _set_weight,

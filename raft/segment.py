@@ -34,13 +34,13 @@ FORMAT_VERSION = 2
 """The version of the segments' file format."""
 HEADER_BYTES = SECTOR_BYTES
 """The size of a segment's header: one sector, which a disk writes atomically."""
-MAX_COMMAND_BYTES = 1 << 20
-"""The largest command in the log. A larger one would hold up the replication of all others (etcd's default is
-1.5 MiB).
+MAX_ENTRY_BYTES = (16 << 20) - (64 << 10)
+"""The largest entry in the log, which still fits in a message. Only a migration writes entries that are larger than
+a master's commands (rules/command_rules.py): one may hold a job's whole submission.
 """
 MAX_VOTE_BYTES = 300
 """The maximum size of a member's name: enough for a 253-byte host name and a port, and small enough for a header."""
-MAX_BODY_BYTES = MAX_COMMAND_BYTES + 64
+MAX_BODY_BYTES = MAX_ENTRY_BYTES + 64
 """The largest body of a record. A record that claims a longer one is invalid."""
 
 _MAGIC = b"mactlog\n"

@@ -20,7 +20,6 @@ from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.ids import OperationId, Principal, Term
 from mesos_actor.protocol.messages.registry import (
-    BASE_VERSION,
     AnyClusterRecord,
     AppendAudit,
     ChangeMembers,
@@ -39,14 +38,15 @@ from mesos_actor.raft import registry_state as registry
 from mesos_actor.raft.registry_records import (
     MAX_AGENTS,
     MAX_FRAMEWORKS,
-    VERSION,
     Applied,
     NotApplied,
     RegistryState,
 )
 
-FORMAT_VERSION = VERSION
-"""The newest version of proposals and images that this release knows. A newer one stops the replica."""
+FORMAT_VERSION = 9
+"""The format that every proposal and image names. A newer one stops the replica. A changed rule does not raise it, but
+gets a new command, so that each command in a log keeps its effect.
+"""
 MAX_CLIENTS = 64
 """The most clients (terms of masters) whose outcomes are remembered; the one that proposed least recently is
 forgotten.
@@ -74,7 +74,7 @@ class Proposal(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     request_id: str = ""
     """The `request_id` of the message Propose."""
     version: int = 1
-    """The newest version that every master can read. Its rules apply to this and all later commands."""
+    """Set by `encode_proposal`."""
     principal: Principal = LOCAL
     """The `principal` of the message Propose."""
     audit: AppendAudit | None = None
@@ -111,7 +111,7 @@ class Image(msgspec.Struct, frozen=True):
     size_bytes: int | None = None
     """RegistryState.size_bytes; None if the image was not made by a replica."""
     version: int = 1
-    """RegistryState.version."""
+    """Set by the replica that makes the image."""
 
 
 class Result(msgspec.Struct, frozen=True, gc=False):
@@ -127,22 +127,21 @@ _IMAGES = msgspec.msgpack.Decoder(Image)
 _VERSIONS = msgspec.msgpack.Decoder(msgspec.defstruct("Versioned", [("version", int, 1)]))
 
 
-def proposal_of(message: Propose, version: int) -> Proposal:
-    """The log entry for `message`, by this version of the rules."""
+def proposal_of(message: Propose) -> Proposal:
+    """The log entry for `message`."""
     return Proposal(
         message.operation_id,
         message.term,
         message.command,
         message.request_id,
-        version,
-        message.principal,
-        message.audit,
+        principal=message.principal,
+        audit=message.audit,
     )
 
 
 def encode_proposal(proposal: Proposal) -> bytes:
     """Encode a proposal as the data of a log entry."""
-    return PROPOSAL + _ENCODER.encode(proposal)
+    return PROPOSAL + _ENCODER.encode(msgspec.structs.replace(proposal, version=FORMAT_VERSION))
 
 
 def decode_proposal(data: bytes) -> Proposal | None:
@@ -156,10 +155,10 @@ def decode_proposal(data: bytes) -> Proposal | None:
         raise StorageError(_newer(f"a command that this release cannot read ({error})")) from error
     if proposal.version > FORMAT_VERSION:
         raise StorageError(_newer(f"commands of version {proposal.version}, and this release knows {FORMAT_VERSION}"))
-    if proposal.version < BASE_VERSION:
+    if proposal.version < FORMAT_VERSION:
         raise StorageError(
-            f"the registry holds commands of version {proposal.version}, which a release before 0.6 wrote and this one "
-            "cannot apply; export a backup with mesos-actor 0.6, and restore it in a new work directory"
+            f"the registry holds commands of version {proposal.version}, which have not been migrated; stop this "
+            "master, delete the file `release` in its work directory, and start it again"
         )
     if isinstance(proposal.command, FoundCluster | RaiseRelease):
         _check_release(proposal.command.release)
@@ -182,7 +181,7 @@ class RegistryStateMachine:
     def __init__(self, max_agents: int = MAX_AGENTS, max_frameworks: int = MAX_FRAMEWORKS) -> None:
         self.max_agents = max_agents
         self.max_frameworks = max_frameworks
-        self.state = RegistryState(max_agents, max_frameworks, version=BASE_VERSION)
+        self.state = RegistryState(max_agents, max_frameworks)
         #: client -> number -> outcome, each oldest first
         self._clients: OrderedDict[str, OrderedDict[int, CommandOutcome]] = OrderedDict()
         #: request id -> outcome, oldest first
@@ -191,8 +190,10 @@ class RegistryStateMachine:
     def apply(self, term: int, data: bytes) -> Result | None:
         """Apply an entry of `term`. Returns its proposal's result, or None for a no-op."""
         proposal = decode_proposal(data)
-        if proposal is None:
-            return None
+        return None if proposal is None else self.apply_proposal(term, proposal)
+
+    def apply_proposal(self, term: int, proposal: Proposal) -> Result:
+        """Apply the proposal of an entry of `term`, unless it is stale or repeated."""
         if proposal.term != term:
             text = f"Proposed in term {proposal.term}, but it came into the log in term {term}"
             return Result(proposal.operation_id, NotApplied("stale-term", text))
@@ -204,12 +205,10 @@ class RegistryStateMachine:
             text = "This operation was proposed so long ago that its outcome is forgotten"
             return Result(proposal.operation_id, NotApplied("expired", text))
         if proposal.audit is not None:
-            self._use_version(proposal.version)
             registry.apply(self.state, proposal.audit)
         fulfilled = self._requests.get(proposal.request_id)
         if fulfilled is not None:
             return Result(proposal.operation_id, self._repeated_result(fulfilled))
-        self._use_version(proposal.version)
         outcome = registry.apply(self.state, proposal.command, proposal.principal)
         if isinstance(outcome, Applied):
             kept = CommandOutcome(tuple(key_of(record) for record in outcome.records), outcome.removed)
@@ -222,9 +221,6 @@ class RegistryStateMachine:
             if len(self._requests) > MAX_REQUESTS:
                 self._requests.popitem(last=False)
         return Result(proposal.operation_id, outcome)
-
-    def _use_version(self, version: int) -> None:
-        self.state.version = max(self.state.version, version)
 
     def _remember(self, client: str, number: int, kept: CommandOutcome) -> None:
         mine = self._clients.setdefault(client, OrderedDict())
@@ -274,8 +270,7 @@ class RegistryStateMachine:
     def _image(self) -> Image:
         clients = tuple(ProposerHistory(name, tuple(mine.items())) for name, mine in self._clients.items())
         requests = tuple(self._requests.items())
-        state = self.state
-        return Image(state.records(), clients, requests, state.size_bytes, state.version)
+        return Image(self.state.records(), clients, requests, self.state.size_bytes, FORMAT_VERSION)
 
     def restore(self, image: bytes) -> None:
         """Load an encoded image. If this release cannot read it, raises StorageError and changes nothing."""
@@ -284,7 +279,7 @@ class RegistryStateMachine:
     def load_image(self, found: Image) -> None:
         """Replace the state with a decoded image."""
         bounds = self.max_agents, self.max_frameworks
-        self.state = RegistryState.load(found.records, *bounds, found.size_bytes, found.version)
+        self.state = RegistryState.load(found.records, *bounds, found.size_bytes)
         self._clients = OrderedDict((client.name, OrderedDict(client.outcomes)) for client in found.clients)
         self._requests = OrderedDict(found.requests)
 

@@ -427,7 +427,7 @@ class SqliteStore:
         self._failed = ""
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
-            self._lock = lock_directory(_lock_of(path))
+            self._lock = lock_directory(lock_of(path))
         except OSError as error:
             if error.errno in REFUSED:
                 raise _no_space(path) from error
@@ -530,7 +530,7 @@ def is_unused(path: Path) -> bool:
     """Whether the store at `path` exists but was never used, as after a failed start. False if it is locked or
     unreadable."""
     try:
-        lock = lock_directory(_lock_of(path))
+        lock = lock_directory(lock_of(path))
     except (StorageError, OSError):
         return False
     try:
@@ -568,7 +568,12 @@ def lacks_space(path: Path, error: sqlite3.Error) -> bool:
     """Whether SQLite failed on `path` because the disk is full or read-only. SQLite reports an exceeded quota, or no
     space for a side file, as a generic write error; in that case the disk is probed."""
     name = _name_of(error)
-    return name == "SQLITE_FULL" or (name in _MAYBE_FULL and (is_full(path.parent) or is_read_only(_lock_of(path))))
+    return name == "SQLITE_FULL" or (name in _MAYBE_FULL and (is_full(path.parent) or is_read_only(lock_of(path))))
+
+
+def is_damage(error: sqlite3.Error) -> bool:
+    """Whether SQLite has found a file to be corrupt."""
+    return _name_of(error).startswith(_DAMAGE)
 
 
 def _name_of(error: sqlite3.Error) -> str:
@@ -582,10 +587,11 @@ _MAYBE_FULL = (
 
 
 def _no_space(path: Path) -> DiskFull:
-    return DiskFull(f"{path}: {remedy(is_read_only(_lock_of(path)))}")
+    return DiskFull(f"{path}: {remedy(is_read_only(lock_of(path)))}")
 
 
-def _lock_of(path: Path) -> Path:
+def lock_of(path: Path) -> Path:
+    """The lock file of the store at `path`."""
     return path.with_name(path.name + ".lock")
 
 
@@ -616,7 +622,7 @@ def _open_database(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
     except sqlite3.Error as error:
         if lacks_space(path, error):
             raise _no_space(path) from error
-        kind = StoreDamaged if _name_of(error).startswith(_DAMAGE) else StorageError
+        kind = StoreDamaged if is_damage(error) else StorageError
         raise kind(_error_text(path, error)) from error
     mark.set(seals)
     return database, seals, mark
@@ -636,7 +642,7 @@ def _error_text(path: Path, error: sqlite3.Error) -> str:
     name = _name_of(error)
     if name.startswith("SQLITE_IOERR"):
         return f"{path}: the disk reports an error ({name}); check its health and free space, then start again"
-    if name.startswith(_DAMAGE):
+    if is_damage(error):
         return f"{path}: is damaged ({error}); {REPAIR}"
     if name.startswith(("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM")):
         return f"{path}: cannot be written ({error}); check the owner and mode of the file and its directory"

@@ -12,6 +12,7 @@ A key directory (mode 0700) holds 40-character Z85 keys:
     agent.key            instead of cluster.key, for the agents of one host
     agents.key           with which all such agents listen; it proves nothing else
     authorized/<h>.agent the public half of host <h>'s agent.key, which connects as principal agent:<h>
+    format               the number of this layout; without the file it is 1, so keys may be copied one by one
 
 An executor gets a key of its own, derived from a secret of its agent and its container's id, so that an agent needs to
 store nothing for each executor to recognise it after a restart.
@@ -56,6 +57,11 @@ ASK_FOR_INVITATION = (
 
 SERVICE_USER = "mesos-actor"
 """The Unix user of the master's systemd unit. Root shares that user's key directory, so that a host needs only one."""
+
+FORMAT_FILE = "format"
+"""The file that names a key directory's format."""
+FORMAT_VERSION = 1
+"""The format of a key directory."""
 
 AGENT_SUFFIX = ".agent"
 """The suffix of an agent's public key file under `authorized/`."""
@@ -195,6 +201,7 @@ def user_key(key_dir: Path | None = None) -> Keys:
         _create_file(where / "cluster.key", zmq.curve_keypair()[1], 0o600)
     if (where / "cluster.key").exists():
         _check_private(where)
+        _check_format(where)
         with contextlib.suppress(OSError, SecurityError):  # the directory may be read-only
             _make_directory(where / "authorized")
         _publish_cluster(where)
@@ -224,6 +231,7 @@ def load_keys(key_dir: Path, remedy: str = ASK_FOR_INVITATION) -> Keys:
     `remedy` is the fix if there is no key at all."""
     if key_dir.is_dir():
         _check_private(key_dir)
+        _check_format(key_dir)
     if key_file(key_dir) is None:
         raise SecurityError(f"there is no key in {key_dir}: {remedy}")
     if (key_dir / "cluster.key").exists():
@@ -439,9 +447,20 @@ def read_or_create_secret(path: Path) -> bytes:
 
 
 def make_private_directory(path: Path) -> None:
-    """Create `path`, or accept an existing directory that is as private as `load_keys` requires."""
+    """Create a key directory, or accept one that `load_keys` would. Raises SecurityError."""
     _make_directory(path)
     _check_private(path)
+    _check_format(path)
+    if not (path / FORMAT_FILE).exists():
+        _create_file(path / FORMAT_FILE, b"%d" % FORMAT_VERSION, 0o644)
+
+
+def _check_format(key_dir: Path) -> None:
+    path = key_dir / FORMAT_FILE
+    if os.access(path, os.F_OK) and (found := _read_file(path)) != b"%d" % FORMAT_VERSION:
+        shown = found[:20].decode(errors="replace")
+        fix = "install the newer release that has made these keys"
+        raise SecurityError(f"{path} names the format {shown!r}, and this release knows {FORMAT_VERSION}: {fix}")
 
 
 def _make_directory(path: Path) -> None:

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
 
-from mesos_actor.features.history.shell.database import FILE
 from mesos_actor.features.history.shell.store import HistoryStore
 from mesos_actor.protocol.errors import StorageError, Unavailable
 from mesos_actor.protocol.ids import Address
@@ -50,9 +49,8 @@ async def fetch_history(client: Client, master: str, take: Callable[[HistoryRows
     raise Unavailable(f"{master} has not sent its whole history after a wait of {client.timeout_s:g} s; {_WITHOUT}")
 
 
-def read_history(directory: Path, take: Callable[[HistoryRows], None]) -> None:
-    """Pass the history in a stopped master's `directory`, if there is one, to `take`. Raises StorageError."""
-    path = directory / FILE
+def read_history(path: Path, take: Callable[[HistoryRows], None]) -> None:
+    """Pass the history in a stopped master's file, if there is one, to `take`. Raises StorageError."""
     if not path.exists():
         return
 
@@ -71,15 +69,15 @@ def read_history(directory: Path, take: Callable[[HistoryRows], None]) -> None:
         raise StorageError(f"{path} cannot be read ({error}); {_WITHOUT}") from None
 
 
-def restore_history(directory: Path, pages: Iterable[HistoryRows]) -> None:
-    """Create a store with these rows in the empty `directory`. Raises StorageError."""
+def restore_history(path: Path, pages: Iterable[HistoryRows]) -> None:
+    """Create a store with these rows in a new file. Raises StorageError."""
     try:
-        with closing(sqlite3.connect(directory / FILE, isolation_level=None)) as database:
+        with closing(sqlite3.connect(path, isolation_level=None)) as database:
             store = _open_store(database)
             for rows in pages:
                 store.merge([rows])
     except sqlite3.Error as error:
-        raise StorageError(f"{directory / FILE} cannot be written ({error}); check that disk") from None
+        raise StorageError(f"{path} cannot be written ({error}); check that disk") from None
 
 
 def _open_store(database: sqlite3.Connection) -> HistoryStore:

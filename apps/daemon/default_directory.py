@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesos_actor.apps.migrations.default_directory import is_former_default
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.location import copied
 from mesos_actor.protocol.messages.records import Location
@@ -79,6 +80,9 @@ def _choose_directory(base: Path, host: _Host) -> Path:
     own += [directory for directory, owner in claims if owner.may_be(host)]
     if own:
         return own[0]
+
+    if None in owners[base] and is_former_default(base, newer_names={HOSTS_DIRECTORY}):
+        return base
 
     # A host that was renamed keeps the directory with its former name.
     names = itertools.chain([host.name], (f"{host.name}.{number}" for number in itertools.count(2)))

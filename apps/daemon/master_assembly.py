@@ -50,7 +50,7 @@ from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.runtime.storage.reserve import Reserve
-from mesos_actor.runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, location_of
+from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, location_of
 from mesos_actor.transport import master_list
 from mesos_actor.transport.routing.routes import begin_connect
 from mesos_actor.transport.security import Keys, published_text
@@ -250,8 +250,8 @@ class MasterAssembly:
 
     def _history_port(self, runtime: Runtime) -> HistoryPort:
         def database(_outlet: object) -> FileDatabase:
-            directory = self._directory / HISTORY_DIRECTORY
-            return FileDatabase(directory, lambda: LOW_FACTOR * self.config.master.disk_low_bytes)
+            path = self._directory / HISTORY_FILE
+            return FileDatabase(path, lambda: LOW_FACTOR * self.config.master.disk_low_bytes)
 
         tracer = _tracer(runtime, self.config.otlp_endpoint) if self.config.otlp_endpoint else None
         return HistoryPort(self._registry.own_and_others, database, self._retention(), tracer)
@@ -275,7 +275,7 @@ class MasterAssembly:
         def low_bytes() -> int:
             return 2 * LOW_FACTOR * self.config.master.disk_low_bytes  # it leaves space for the history
 
-        return FileDatabase(self._directory / "results", low_bytes, "results.db")
+        return FileDatabase(self._directory / RESULTS_FILE, low_bytes)
 
     def _results_retention(self) -> Retention:
         return Retention(self.config.master.results_max_age_ms * 1_000, self.config.master.results_max_bytes)

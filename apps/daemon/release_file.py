@@ -1,6 +1,7 @@
 """The file `release` in a daemon's directory, which names the oldest release that may use the directory.
 
-The file is read before anything else is opened, so a daemon that is refused has changed nothing.
+The file is read before anything else is opened, so a daemon that is refused has changed nothing. Any older directory
+opens. Its file is then raised to the previous release, because this release holds back only what that one cannot read.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from mesos_actor.apps.migrations import UNCHANGED_SINCE
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, Principal
@@ -17,6 +19,9 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.storage.sqlite_format import check_format
+from mesos_actor.runtime.store import sync_directory
+from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE
 
 RELEASE_FILE = "release"
 """The name of the file with the oldest release that may use a directory."""
@@ -45,12 +50,55 @@ def check_release(directory: Path) -> Release | None:
             f"work_dir: the upgrade of {directory} to mesos-actor {found} was finished, so {releases.THIS} cannot use "
             f"it any more; install mesos-actor {found}. {hint}"
         )
-    if not releases.are_neighbours(found, releases.THIS):
-        raise ConfigError(
-            f"work_dir: {directory} is of mesos-actor {found}, and an upgrade cannot skip a release; install "
-            f"mesos-actor {Release(found.major, found.minor + 1)}, and finish that upgrade first. {hint}"
-        )
     return found
+
+
+def needs_migration(directory: Path) -> bool:
+    """Whether the directory may hold data in an old format. Raises as `check_release` does."""
+    found = check_release(directory)
+    return found is None or found < UNCHANGED_SINCE
+
+
+def check_directory(directory: Path) -> None:
+    """Raise ConfigError if the directory holds data that is too new or too old for this release. Changes no file. Also
+    raises StorageError and OSError."""
+    if needs_migration(directory):
+        from mesos_actor.apps.migrations.directory import check_age
+
+        check_age(directory)
+
+    if (directory / REGISTRY_DIRECTORY).exists():  # an agent loads no module of a master
+        from mesos_actor.features.history.shell import store as history
+        from mesos_actor.features.results.shell import store as results
+
+        check_format(directory / HISTORY_FILE, history.FORMAT_VERSION)
+        check_format(directory / RESULTS_FILE, results.FORMAT_VERSION)
+
+
+def open_directory(directory: Path) -> None:
+    """Migrate a directory that has passed `check_directory`, and close it to the releases before the previous one.
+    Raises DiskFull, StorageError and OSError, after which it can be repeated."""
+    if needs_migration(directory):
+        from mesos_actor.apps.migrations.directory import migrate_directory
+
+        migrate_directory(directory)
+    close_to_older_releases(directory)
+
+
+def close_to_older_releases(directory: Path) -> None:
+    """Raise the directory's release to the previous one. Raises OSError."""
+    found = check_release(directory)
+    if found is None or found < releases.THIS.previous:
+        _write_release(directory, releases.THIS.previous)
+
+
+def _write_release(directory: Path, release: Release) -> None:
+    partial = directory / f"{RELEASE_FILE}.new"
+    with partial.open("w") as file:
+        print(release, file=file, flush=True)
+        os.fsync(file.fileno())
+    partial.replace(directory / RELEASE_FILE)
+    sync_directory(directory)
 
 
 class ReleasePort(BasePort):
@@ -58,7 +106,7 @@ class ReleasePort(BasePort):
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / RELEASE_FILE
-        self._release = check_release(directory)
+        self._release = check_release(directory) or Release(0, 0)
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if may_send(ACCEPTS, principal, message) and isinstance(message, NoteRelease):
@@ -69,17 +117,13 @@ class ReleasePort(BasePort):
     def note(self, cluster_release: str) -> None:
         """Raise the directory's release to the cluster's. That of an agent that lags rises only to the agent's own."""
         release = min(releases.parse_release(cluster_release), releases.THIS)
-        if self._release is None or release > self._release:
+        if release > self._release:
             self._release = release
             self._write()
 
     def _write(self) -> None:
-        partial = self._path.with_suffix(".new")
         try:
-            with partial.open("w") as file:
-                print(self._release, file=file, flush=True)
-                os.fsync(file.fileno())
-            partial.replace(self._path)
+            _write_release(self._path.parent, self._release)
         except OSError as error:
             self._outlet.log("release_not_noted", "warning", text=f"{self._path}: {error.strerror}; trying again")
             self._outlet.call_later(RETRY_US, self._write)

@@ -37,7 +37,6 @@ from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Role, Term, local
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import (
-    BASE_VERSION,
     AdmitAgent,
     Committed,
     FoundCluster,
@@ -209,9 +208,7 @@ def commits(options: argparse.Namespace) -> None:
             rates.append(found["rate"])
             medians.append(alone[len(alone) // 2])
             per_s, sync_ms = disk_rate(directory)
-            size = len(
-                encode_proposal(Proposal(OperationId("bench1-P12345"), Term(1), command(12345), version=BASE_VERSION))
-            )
+            size = len(encode_proposal(Proposal(OperationId("bench1-P12345"), Term(1), command(12345))))
             print(
                 f"  3 replicas, {size} B: {rates[-1]:.0f}/s with {options.in_flight} in flight; alone median "
                 f"{medians[-1]:.2f} ms, p95 {alone[len(alone) * 95 // 100]:.2f} ms; the disk alone {per_s:.0f} "
@@ -375,11 +372,9 @@ def restart(options: argparse.Namespace) -> None:
         opened = open_directory(files, "m", ("m",), "initialize", 8 << 20, rng)
         found = FoundCluster(ClusterId("c"), (), "", 0)
         opened.journal.setCurrentTerm(1, None)
-        opened.journal.add(encode_proposal(Proposal(OperationId("found"), Term(1), found, version=BASE_VERSION)), 2, 1)
+        opened.journal.add(encode_proposal(Proposal(OperationId("found"), Term(1), found)), 2, 1)
         for number in range(options.entries):
-            data = encode_proposal(
-                Proposal(OperationId(f"b-P{number}"), Term(1), admission(number), version=BASE_VERSION)
-            )
+            data = encode_proposal(Proposal(OperationId(f"b-P{number}"), Term(1), admission(number)))
             opened.journal.add(data, number + 3, 1)
             if number % 5_000 == 0:
                 opened.journal.sync()

@@ -32,6 +32,7 @@ from mesos_actor.protocol.messages.registry import (
     RedeemInvitation,
     RemoveFramework,
     RemoveKeys,
+    RewriteRecords,
     SetAccess,
     SetPoolState,
     SetSecret,
@@ -43,12 +44,15 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import INVITED_PRINCIPAL, may_act_for
 from mesos_actor.raft.accounts import size_of
 from mesos_actor.raft.registry_records import RegistryState
-from mesos_actor.raft.segment import MAX_COMMAND_BYTES
 
 MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""
 MAX_INFO_BYTES = 64 << 10
 """The maximum size of a FrameworkInfo."""
+MAX_COMMAND_BYTES = 1 << 20
+"""The largest command that a master may propose. A larger one would hold up the replication of all others (etcd's
+default is 1.5 MiB).
+"""
 RETIRED_US = 366 * 86_400 * 1_000_000
 """How long the key of a removed agent stays retired."""
 RETIRED_EPHEMERAL_US = 3_600 * 1_000_000
@@ -124,6 +128,9 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
         case EndRestoreHold():
             allowed = state.access.has(principal, "all")
             text = f"'{principal}' needs the right 'all' to release the jobs of a restored backup"
+        case RewriteRecords():
+            allowed = False
+            text = "Only a migration rewrites records"
         case RedeemInvitation():
             allowed = principal == INVITED_PRINCIPAL + command.invitation_id
             text = "This invitation belongs to another user"

@@ -196,7 +196,6 @@ def add_http_secrets(state: RegistryState, _cluster: ClusterRecord, command: Add
     if new is not None and (refusal := _refusal(state, new, command.link)):
         return refusal
 
-    # A replica of 0.6 adds this record too, and all replicas must have the same records.
     added: list[AnyClusterRecord] = [] if state.tables[SecretFilesRecord] else [SecretFilesRecord()]
     for record in added:
         state.put(record)

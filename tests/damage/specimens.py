@@ -20,7 +20,7 @@ from mesos_actor.protocol.errors import MesosActorError, StorageError
 from mesos_actor.protocol.ids import ClusterId, ContainerId, OperationId, Role, Term
 from mesos_actor.protocol.messages.base import Record
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.protocol.messages.registry import BASE_VERSION, FoundCluster, SetWeight
+from mesos_actor.protocol.messages.registry import FoundCluster, SetWeight
 from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.raft.log import ALONE
 from mesos_actor.raft.open_directory import Start, open_directory
@@ -110,7 +110,7 @@ def _write_registry(directory: Path) -> Iterator[object]:
         found = FoundCluster(ClusterId("c" * 16), members, "", 1)
         for number in range(120):
             command = SetWeight(Role(f"role-{number % 50}"), number * 1_000) if number else found
-            proposal = Proposal(OperationId(f"m-P{number}"), Term(journal.last_term), command, version=BASE_VERSION)
+            proposal = Proposal(OperationId(f"m-P{number}"), Term(journal.last_term), command)
             journal.add(encode_proposal(proposal), journal.last_index + 1, journal.last_term)
             if number % 3 == 0:
                 journal.sync()

@@ -12,7 +12,7 @@ from mesos_actor.protocol import releases
 from mesos_actor.protocol.ids import ClusterId, OperationId, Role, Term
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.raft import AppendEntries, LogEntry, Origin
-from mesos_actor.protocol.messages.registry import BASE_VERSION, Command, FoundCluster, SetWeight
+from mesos_actor.protocol.messages.registry import Command, FoundCluster, SetWeight
 from mesos_actor.raft.log import Identity, Journal, write_identity
 from mesos_actor.raft.open_directory import Start, open_directory
 from mesos_actor.raft.pysyncobj_core import Timing
@@ -186,7 +186,7 @@ class Group:
         if replica.members.identity.founding and replica.leadership.ready and self._founding[name] != term:
             self._founding[name] = term
             command = FoundCluster(CLUSTER, replica.members.disks, "", 0, release=str(releases.THIS))
-            replica.submit(encode_proposal(Proposal(OperationId("found"), Term(term), command, version=BASE_VERSION)))
+            replica.submit(encode_proposal(Proposal(OperationId("found"), Term(term), command)))
 
     def _send(self, name: str, messages: list[tuple[str, Message]]) -> None:
         for peer, message in messages:
@@ -250,7 +250,7 @@ class Group:
     def propose(self, name: str, command: Command, operation: str) -> OperationId:
         replica, operation_id = self.up[name], OperationId(operation)
         term = replica.engine.term
-        index = replica.submit(encode_proposal(Proposal(operation_id, Term(term), command, version=BASE_VERSION)))
+        index = replica.submit(encode_proposal(Proposal(operation_id, Term(term), command)))
         self._pending[name][index] = (term, operation_id)
         return operation_id
 
@@ -314,7 +314,7 @@ class Lone:
         command = FoundCluster(
             CLUSTER, tuple((name, DISKS[name]) for name in members), "", 0, release=str(releases.THIS)
         )
-        journal.add(encode_proposal(Proposal(OperationId("found"), Term(1), command, version=BASE_VERSION)), 2, 1)
+        journal.add(encode_proposal(Proposal(OperationId("found"), Term(1), command)), 2, 1)
         journal.setCurrentTerm(1, None)
         journal.sync()
         write_identity(self.files, identity)
@@ -389,7 +389,5 @@ def entry(index: int, term: int, weight_milli: int = 0) -> LogEntry:
     if not weight_milli:
         return LogEntry(index, Term(term), NO_OP)
     command = SetWeight(Role("r"), weight_milli)
-    data = encode_proposal(
-        Proposal(OperationId(f"other-P{index * 1_000 + term}"), Term(term), command, version=BASE_VERSION)
-    )
+    data = encode_proposal(Proposal(OperationId(f"other-P{index * 1_000 + term}"), Term(term), command))
     return LogEntry(index, Term(term), data)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesos_actor.protocol.ids import ClusterId, OperationId, Role, Term
-from mesos_actor.protocol.messages.registry import BASE_VERSION, FoundCluster, SetWeight
+from mesos_actor.protocol.messages.registry import FoundCluster, SetWeight
 from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.state_machine import (
     Proposal,
@@ -16,14 +16,12 @@ FOUND = FoundCluster(CLUSTER, (("a", "1" * 32),), "", 0)
 
 
 def weight(operation: str, milli: int, term: int = 1) -> bytes:
-    return encode_proposal(
-        Proposal(OperationId(operation), Term(term), SetWeight(Role("r"), milli), version=BASE_VERSION)
-    )
+    return encode_proposal(Proposal(OperationId(operation), Term(term), SetWeight(Role("r"), milli)))
 
 
 def founded() -> RegistryStateMachine:
     machine = RegistryStateMachine()
-    machine.apply(1, encode_proposal(Proposal(OperationId("found"), Term(1), FOUND, version=BASE_VERSION)))
+    machine.apply(1, encode_proposal(Proposal(OperationId("found"), Term(1), FOUND)))
     return machine
 
 

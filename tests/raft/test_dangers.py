@@ -26,7 +26,7 @@ from mesos_actor.protocol.messages.raft import (
     RequestVote,
     Vote,
 )
-from mesos_actor.protocol.messages.registry import BASE_VERSION, Committed, ProposalRefused, Propose, SetWeight
+from mesos_actor.protocol.messages.registry import Committed, ProposalRefused, Propose, SetWeight
 from mesos_actor.raft import progress as progress_module
 from mesos_actor.raft import pysyncobj_core as engine_module
 from mesos_actor.raft import state_machine as machine_module
@@ -208,9 +208,7 @@ def test_r5_a_command_that_cannot_be_applied_holds_nothing_up() -> None:
     """A command that raises is tried again for ever, and everything behind it waits."""
     group = founded(3)
     refused = group.propose("a", SetWeight(Role("no/../good"), 1_000), "client-P900")
-    stale = encode_proposal(
-        Proposal(OperationId("client-P901"), Term(77), SetWeight(Role("r"), 1), version=BASE_VERSION)
-    )
+    stale = encode_proposal(Proposal(OperationId("client-P901"), Term(77), SetWeight(Role("r"), 1)))
     group.up["a"].submit(stale)
     group.write("a", 5_000)
     group.until(group.same)
@@ -271,9 +269,7 @@ def test_r7_no_commit_index_is_remembered() -> None:
     assert replica.engine.commit_index == 1
 
     replica = elected(lone, ("b",))
-    index = replica.submit(
-        encode_proposal(Proposal(OperationId("x-P1"), Term(2), SetWeight(Role("r"), 9), version=BASE_VERSION))
-    )
+    index = replica.submit(encode_proposal(Proposal(OperationId("x-P1"), Term(2), SetWeight(Role("r"), 9))))
     lone.settle()
     lone.settle()
 

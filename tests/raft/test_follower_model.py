@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import OperationId, Role, Term
 from mesos_actor.protocol.messages.raft import Appended, LogEntry
-from mesos_actor.protocol.messages.registry import BASE_VERSION, SetWeight
+from mesos_actor.protocol.messages.registry import SetWeight
 from mesos_actor.raft.state_machine import Proposal, encode_proposal
 from tests.raft.group import Lone
 
@@ -23,7 +23,7 @@ def entry_of(index: int, term: int) -> LogEntry:
     return LogEntry(
         index,
         Term(term),
-        encode_proposal(Proposal(OperationId(f"x-P{index}"), Term(term), command, version=BASE_VERSION)),
+        encode_proposal(Proposal(OperationId(f"x-P{index}"), Term(term), command)),
     )
 
 

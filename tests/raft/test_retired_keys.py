@@ -36,7 +36,7 @@ def join_and_remove(registry: RegistryState, letter: str, now_us: int, ephemeral
     assert isinstance(admitted, Applied) and isinstance(admitted.records[0], AgentRecord)
 
     apply(registry, MarkGone(admitted.records[0].agent_id, now_us))
-    apply(registry, ForgetAgents(now_us, now_us, retires_keys=True))
+    apply(registry, ForgetAgents(now_us, now_us))
     return public.encode()
 
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.ids import ClusterId, OperationId, Principal, Role, Term, agent_id, framework_id
 from mesos_actor.protocol.keys import key_id
-from mesos_actor.protocol.messages.registry import BASE_VERSION, Command, FoundCluster, SetWeight, key_of
+from mesos_actor.protocol.messages.registry import Command, FoundCluster, SetWeight, key_of
 from mesos_actor.raft import state_machine as module
 from mesos_actor.raft.registry_records import Applied, NotApplied
 from mesos_actor.raft.state_machine import (
@@ -108,9 +108,7 @@ def commands(draw: st.DrawFn) -> Command:
 @st.composite
 def entries(draw: st.DrawFn, most: int = 25) -> list[tuple[int, bytes]]:
     """(term, data): with repeats of what was proposed before, in other terms too, and no-ops."""
-    found: list[tuple[int, bytes]] = [
-        (1, encode_proposal(Proposal(OperationId("found"), Term(1), FOUND, version=BASE_VERSION)))
-    ]
+    found: list[tuple[int, bytes]] = [(1, encode_proposal(Proposal(OperationId("found"), Term(1), FOUND)))]
     for _ in range(draw(st.integers(0, most))):
         kind = draw(st.sampled_from(["new", "new", "new", "again", "stale", "no-op"]))
         term = draw(st.integers(1, 3))
@@ -120,9 +118,9 @@ def entries(draw: st.DrawFn, most: int = 25) -> list[tuple[int, bytes]]:
             found.append((term, draw(st.sampled_from([b"\x01", b"", b"\x02pickle"]))))
         else:
             clients = [f"x-P{draw(st.integers(0, 9))}", "x", "", "-P1", "y-Px", "y-P-1", f"y-P{draw(_NUMBERS)}"]
-            operation, version = OperationId(draw(st.sampled_from(clients))), BASE_VERSION
+            operation = OperationId(draw(st.sampled_from(clients)))
             principal = draw(st.sampled_from([Principal("local"), Principal("alice")]))
-            proposal = Proposal(operation, Term(term), draw(commands()), version=version, principal=principal)
+            proposal = Proposal(operation, Term(term), draw(commands()), principal=principal)
             found.append((term + (kind == "stale"), encode_proposal(proposal)))
     return found
 
@@ -172,14 +170,12 @@ def _judge(log: list[tuple[int, bytes]], data: st.DataObject) -> None:
 def test_each_proposal_once_under_any_retries_and_order(order: list[int], data: st.DataObject) -> None:
     """Whatever is proposed again, before or after others: the first time counts, and every answer is to that."""
     proposals = [
-        Proposal(
-            OperationId(f"x-P{number}"), Term(1), data.draw(commands(), label=f"command {number}"), version=BASE_VERSION
-        )
+        Proposal(OperationId(f"x-P{number}"), Term(1), data.draw(commands(), label=f"command {number}"))
         for number in range(8)
     ]
     machine, once = RegistryStateMachine(2, 2), RegistryStateMachine(2, 2)
     for each in (machine, once):
-        each.apply(1, encode_proposal(Proposal(OperationId("found"), Term(1), FOUND, version=BASE_VERSION)))
+        each.apply(1, encode_proposal(Proposal(OperationId("found"), Term(1), FOUND)))
     first: dict[int, Applied | NotApplied] = {}
     for number in order:
         result = machine.apply(1, encode_proposal(proposals[number]))
@@ -290,7 +286,7 @@ def test_a_snapshot_that_cannot_be_read_changes_nothing(image: bytes) -> None:
 
 
 def test_disks_are_named_by_commands_about_members_only() -> None:
-    named = disks_named_in(encode_proposal(Proposal(OperationId("f"), Term(1), FOUND, version=BASE_VERSION)))
+    named = disks_named_in(encode_proposal(Proposal(OperationId("f"), Term(1), FOUND)))
     assert named == ({"a": "1" * 32}, "founding", CLUSTER)
     assert disks_named_in(b"\x01") is None
     assert disks_named_in(weight("FoundCluster-P1", 1)) is None
@@ -305,16 +301,14 @@ def test_a_request_is_applied_once_whichever_leader_gets_it() -> None:
     machine = RegistryStateMachine()
     machine.apply(
         1,
-        encode_proposal(
-            Proposal(OperationId("found"), Term(1), FoundCluster(ClusterId("c"), (), "", 0), version=BASE_VERSION)
-        ),
+        encode_proposal(Proposal(OperationId("found"), Term(1), FoundCluster(ClusterId("c"), (), "", 0))),
     )
     result = None
     for number, (client, weight_milli, wish) in enumerate((("a", 1000, "w1"), ("a", 2000, "w2"), ("b", 1000, "w1"))):
         command = SetWeight(Role("r"), weight_milli)
         result = machine.apply(
             1,
-            encode_proposal(Proposal(OperationId(f"{client}-P{number}"), Term(1), command, wish, version=BASE_VERSION)),
+            encode_proposal(Proposal(OperationId(f"{client}-P{number}"), Term(1), command, wish)),
         )
 
     assert machine.state.weights[Role("r")].weight_milli == 2000
@@ -323,7 +317,7 @@ def test_a_request_is_applied_once_whichever_leader_gets_it() -> None:
     again.restore(machine.image())
     again.apply(
         2,
-        encode_proposal(Proposal(OperationId("c-P1"), Term(2), SetWeight(Role("r"), 1000), "w1", version=BASE_VERSION)),
+        encode_proposal(Proposal(OperationId("c-P1"), Term(2), SetWeight(Role("r"), 1000), "w1")),
     )
     assert again.state.weights[Role("r")].weight_milli == 2000
 
@@ -331,7 +325,7 @@ def test_a_request_is_applied_once_whichever_leader_gets_it() -> None:
 def test_a_restored_state_is_as_large_as_it_was() -> None:
     """Else replicas that begin from a snapshot would refuse what the others admit."""
     machine, again = RegistryStateMachine(), RegistryStateMachine()
-    machine.apply(1, encode_proposal(Proposal(OperationId("f"), Term(1), FOUND, version=BASE_VERSION)))
+    machine.apply(1, encode_proposal(Proposal(OperationId("f"), Term(1), FOUND)))
     machine.apply(1, weight("c-P1", 1))
     again.restore(machine.image())
     assert again.state.size_bytes == machine.state.size_bytes > 0
@@ -353,6 +347,6 @@ def test_the_last_ten_thousand_requests_are_remembered() -> None:
     machine.load_image(Image((), requests=tuple((str(n), module.CommandOutcome()) for n in range(9_999))))
 
     for name in ("9999", "10000"):
-        machine.apply(1, encode_proposal(Proposal(OperationId("o"), Term(1), FOUND, name, version=BASE_VERSION)))
+        machine.apply(1, encode_proposal(Proposal(OperationId("o"), Term(1), FOUND, name)))
 
     assert [int(name) for name, _ in module.decode_image(machine.image()).requests] == list(range(1, 10_001))

@@ -27,7 +27,7 @@ from mesos_actor.runtime.config_values import refused
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity
 from mesos_actor.runtime.registry_client import RegistryText, read_registry
-from mesos_actor.runtime.work_directory import HISTORY_DIRECTORY, REGISTRY_DIRECTORY, STORE_FILE
+from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, STORE_FILE
 from mesos_actor.transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
 
 WORK_DIR_MODE = 0o711
@@ -226,9 +226,10 @@ def export(
     if work_dir:
         place = _find_registry(Path(work_dir).expanduser().absolute())
         backup = _from_directory(place)
-        with _writing(file, encode_backup(backup.records, backup.index, backup.term, backup.exported_us)) as writer:
+        registry = encode_backup(backup.records, backup.index, backup.term, backup.exported_us, backup.written_by)
+        with _writing(file, registry) as writer:
             if not no_history:
-                read_history(place.with_name(HISTORY_DIRECTORY), writer.add)
+                read_history(place.parent / HISTORY_FILE, writer.add)
     else:
         text = _read_registry(cluster, stale)
         backup = decode_backup(text.data)
@@ -253,9 +254,12 @@ def _find_registry(work_dir: Path) -> Path:
 
 
 def _from_directory(place: Path) -> Backup:
+    from mesos_actor.apps.daemon.release_file import needs_migration
+    from mesos_actor.apps.migrations.backup import export_unmigrated
     from mesos_actor.raft.offline import export_directory
 
-    backup, lost = export_directory(place, int(time.time() * 1_000_000))
+    export_from = export_unmigrated if needs_migration(place.parent) else export_directory
+    backup, lost = export_from(place, int(time.time() * 1_000_000))
     if lost:
         note(f"warning: damaged, and read up to there: {lost}")
     note(
@@ -337,7 +341,10 @@ def import_(
     """
     from mesos_actor.apps.backups.history import restore_history
     from mesos_actor.apps.daemon.config import load_config
+    from mesos_actor.apps.daemon.release_file import close_to_older_releases
     from mesos_actor.apps.daemon.start_config import own_hosts, own_master, role_of
+    from mesos_actor.apps.migrations.backup import migrate_backup
+    from mesos_actor.apps.migrations.directory import store_archives
     from mesos_actor.raft.offline import import_directory
 
     options = {"masters": masters, "as": role_as, "port": port, "advertise": advertise, "config": config}
@@ -349,19 +356,22 @@ def import_(
         raise refused("masters", listed, "does not name this host", "run this on a master, with its --port or --as")
     member = own_master(settings, part, own)
     path = _new_place(settings.work_dir, alone=part.role == "both")
-    history = path.with_name(HISTORY_DIRECTORY)
-    created = [directory for directory in (history, path, *path.parents) if not directory.exists()]
+    directory = path.parent
+    created = [parent for parent in path.parents if not parent.exists()]
     owner = _masters_user(path, settings.work_dir, settings.key_dir)
     with _reading(file) as opened, activity("restoring the backup"):
-        backup, pages = read_backup(opened)
+        backup, pages, archives = migrate_backup(*read_backup(opened))
         _check_key(backup, None if settings.insecure else settings.key_dir or user_key_dir(), new_key)
-        with _new_history(history):
-            restore_history(history, pages)
+        with _new_stores(directory) as stores:
+            close_to_older_releases(directory)
+            restore_history(directory / HISTORY_FILE, pages)
+            store_archives(directory / RESULTS_FILE, archives)
             # The registry comes last: without it, no master starts on half a restore.
             import_directory(path, backup, member, settings.masters or (member,), time.time_ns() // 1_000)
 
     if owner is not None:
-        for made in (*path.glob("*"), *history.glob("*"), *filter(Path.exists, (path, *created))):
+        inside = [made for store in (path, *stores) for made in store.glob("*")]
+        for made in filter(Path.exists, (*inside, path, *stores, *created)):
             os.lchown(made, *owner)
     print(f"{path}: {_summary(backup)}")
     others = [master for master in settings.masters if master != member]
@@ -405,20 +415,30 @@ def _check_key(backup: Backup, key_dir: Path | None, accepts_new_key: bool) -> N
 
 
 @contextlib.contextmanager
-def _new_history(directory: Path) -> Iterator[None]:
-    """Create the history's directory, and remove it if the block fails, so that the import can be repeated."""
-    try:
-        directory.parent.mkdir(parents=True, exist_ok=True, mode=WORK_DIR_MODE)
-        directory.mkdir(mode=0o700)
-    except FileExistsError as error:
-        raise refused("work_dir", error.filename, "exists", "move it away, or import into a new directory") from None
-    except OSError as error:
-        fail(f"work_dir: {directory.parent} cannot be made: {error.strerror}; name a directory this user may write to")
+def _new_stores(directory: Path) -> Iterator[list[Path]]:
+    """Yield what an import makes beside the registry. If the block fails, that is removed, so that the import can be
+    repeated."""
+    from mesos_actor.apps.daemon.release_file import RELEASE_FILE
+
+    folders = [(directory / name).parent for name in (HISTORY_FILE, RESULTS_FILE)]
+    if taken := next(filter(Path.exists, folders), None):
+        raise refused("work_dir", str(taken), "exists", "move it away, or import into a new directory")
 
     try:
-        yield
-    except BaseException:
-        shutil.rmtree(directory)
+        directory.mkdir(parents=True, exist_ok=True, mode=WORK_DIR_MODE)
+        for folder in folders:
+            folder.mkdir(mode=0o700)
+    except OSError as error:
+        fail(f"work_dir: {directory} cannot be made: {error.strerror}; name a directory this user may write to")
+
+    try:
+        yield [*folders, directory / RELEASE_FILE]
+    except BaseException as error:
+        for folder in folders:
+            shutil.rmtree(folder)
+        (directory / RELEASE_FILE).unlink(missing_ok=True)
+        if isinstance(error, OSError):
+            fail(f"{error.filename or directory}: {error.strerror}; correct that, and import again")
         raise
 
 

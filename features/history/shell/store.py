@@ -23,7 +23,10 @@ from mesos_actor.protocol.messages.history import (
     TaskHistory,
     UsageHistory,
 )
+from mesos_actor.runtime.storage.sqlite_format import name_format
 
+FORMAT_VERSION = 1
+"""The format of the history's file. A new column or index does not change it."""
 PAGE_ROWS = 1_000
 """The most rows of one table in one answer to another master."""
 PRUNE_ROWS = 5_000
@@ -169,6 +172,7 @@ class HistoryStore:
         db.create_function("to_base64", 1, lambda data: base64.b64encode(data).decode())
         with db:
             db.execute("BEGIN IMMEDIATE")
+            name_format(db, FORMAT_VERSION)
             db.execute("CREATE TABLE IF NOT EXISTS cursors (member TEXT PRIMARY KEY, store TEXT, position INTEGER)")
             db.execute("INSERT OR IGNORE INTO cursors VALUES ('', ?, 0)", (new_id,))
             for table in TABLES:

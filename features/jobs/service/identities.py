@@ -76,9 +76,12 @@ class InstanceIdentities:
 
     def note_launch(self, index: int, spec: ServiceSpec, offer: Offer, ports: tuple[int, ...]) -> None:
         """Store the address of a task that is about to be launched."""
-        before = self._identity_on(offer.agent_id, index)
-        identity = self._with_ports(before, spec, ports)
-        self._store(replace(identity, host=host_of(offer.agent_address)))
+        self.note_address(index, spec, offer.agent_id, host_of(offer.agent_address), ports)
+
+    def note_address(self, index: int, spec: ServiceSpec, agent_id: AgentId, host: str, ports: tuple[int, ...]) -> None:
+        """Store the address of the instance's task. `host` is empty if it is not known."""
+        identity = self._with_ports(self._identity_on(agent_id, index), spec, ports)
+        self._store(replace(identity, host=host))
 
     def note_running(self, index: int) -> None:
         """Record that the instance runs, so that its peers may have its address on their disks."""

@@ -24,7 +24,10 @@ from mesos_actor.protocol.messages.results import CollectWorkdirs, ReadWorkdir, 
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.shared_reads import with_others
 from mesos_actor.protocol.validation.workdirs import WorkdirName
+from mesos_actor.runtime.storage.sqlite_format import name_format
 
+FORMAT_VERSION = 1
+"""The format of the file of saved results."""
 ROW_BYTES = 200
 """The size that a stored piece counts besides its path and content."""
 MAX_POSITION = 1 << 62
@@ -55,6 +58,7 @@ class ResultStore:
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
+        name_format(db, FORMAT_VERSION)
         db.executescript(_SCHEMA)
         #: (team, has_declared) -> bytes
         self._used: Counter[tuple[str, bool]] = Counter()

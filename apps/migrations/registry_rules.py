@@ -1,0 +1,88 @@
+"""Applies the log of an old registry by the rules under which it was written.
+
+Up to 0.5, each command named the version of the rules that it needed, and the highest version so far was in force.
+Version 9 is today's, and version 8 is that of 0.4. It differs in what it forgets, which is done here after the command.
+"""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec.structs import replace
+
+from mesos_actor.apps.migrations import OLDEST_RELEASE, TOO_OLD_REMEDY
+from mesos_actor.protocol.errors import StorageError
+from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL, is_batch
+from mesos_actor.protocol.messages.registry import CollectRecords, FrameworkRecord, RemoveFramework
+from mesos_actor.raft.registry_records import Applied
+from mesos_actor.raft.state_machine import (
+    FORMAT_VERSION,
+    PROPOSAL,
+    Image,
+    Proposal,
+    RegistryStateMachine,
+    Result,
+    decode_proposal,
+)
+
+OLDEST_VERSION = 8
+"""The version of the rules of 0.4."""
+_PROPOSALS = msgspec.msgpack.Decoder(Proposal)
+
+
+def read_proposal(data: bytes) -> Proposal | None:
+    """Like `decode_proposal`, for any older version too. Raises StorageError."""
+    if data[:1] != PROPOSAL:
+        return None
+    try:
+        proposal = _PROPOSALS.decode(memoryview(data)[1:])
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise StorageError(f"the registry holds a command that this release cannot read ({error})") from error
+    return proposal if proposal.version < FORMAT_VERSION else decode_proposal(data)
+
+
+class OldRegistry(RegistryStateMachine):
+    """The registry's state machine, as 0.4 to 0.6 had it."""
+
+    version = 0
+    """The version of the rules that is in force."""
+
+    def load_image(self, found: Image) -> None:
+        super().load_image(found)
+        self.version = found.version
+
+    def apply(self, term: int, data: bytes) -> Result | None:
+        proposal = read_proposal(data)
+        return None if proposal is None else self.apply_proposal(term, proposal)
+
+    def apply_proposal(self, term: int, proposal: Proposal) -> Result:
+        if proposal.term == term:
+            self.version = max(self.version, proposal.version)
+        if self.version < OLDEST_VERSION:
+            raise StorageError(f"the registry holds commands of a release before {OLDEST_RELEASE}; {TOO_OLD_REMEDY}")
+        if self.version > OLDEST_VERSION:
+            return super().apply_proposal(term, proposal)
+
+        command = proposal.command
+        if isinstance(command, RemoveFramework):
+            proposal = replace(proposal, command=replace(command, awaits_history=False))
+        result = super().apply_proposal(term, proposal)
+        outcome = result.outcome
+
+        if isinstance(outcome, Applied) and isinstance(command, RemoveFramework):
+            for record in outcome.records:
+                if isinstance(record, FrameworkRecord) and record.framework_id in self.state.frameworks:
+                    self._forget_progress(record)
+        elif isinstance(outcome, Applied) and isinstance(command, CollectRecords):
+            outcome = replace(outcome, removed=(*outcome.removed, *self._forget_lost_agents(command.before_us)))
+        return replace(result, outcome=outcome)
+
+    def _forget_progress(self, record: FrameworkRecord) -> None:
+        """Of a small batch that has finished without output files, only the submission stayed."""
+        has_finished = record.outcome == "finished" and OUTPUT_LABEL not in record.info.labels
+        if record.job is not None and is_batch(record.job) and has_finished:
+            self.state.put(replace(record, job=replace(record.job, chunks=record.job.chunks[:1])))
+
+    def _forget_lost_agents(self, before_us: int) -> list[str]:
+        """A lost agent without volumes was forgotten, even if it was not ephemeral."""
+        lost = (agent for agent in self.state.agents.values() if agent.state == "unreachable" and agent.volumes == ())
+        return [self.state.drop(agent) for agent in list(lost) if agent.since_us < before_us]

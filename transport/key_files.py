@@ -15,6 +15,7 @@ from zmq.utils import z85
 from mesos_actor.protocol.errors import SecurityError
 from mesos_actor.transport.security import (
     AGENT_SUFFIX,
+    FORMAT_FILE,
     Keys,
     MasterKey,
     agents_secret_of,
@@ -123,7 +124,7 @@ def _prepare(host: str, target: Path) -> None:
     if not _HOST(host):
         raise SecurityError(f"host: {host!r} is not an IP address or a host name; give the one in its address")
     make_private_directory(target)
-    if any(target.iterdir()):
+    if any(path.name != FORMAT_FILE for path in target.iterdir()):
         raise SecurityError(f"{target} is not empty; name a new directory")
 
 

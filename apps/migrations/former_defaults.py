@@ -10,15 +10,15 @@ from mesos_actor.protocol.messages.records import USER_KEY
 
 FORMER_DEFAULTS = {"max_failures": 0, "mem": 128}
 """What 0.4 took for these keys of a `[[task]]`."""
+KINDS_WITH_DEFAULTS = ("batch", "cron")
+"""The kinds of jobs that have such tables."""
 _CRON_SPEC = f"{USER_KEY}spec"
 _HAS_NEW_DEFAULTS = f"{USER_KEY}new-defaults"
 
 
-def convert_stored_submission(encoded: bytes) -> bytes:
-    """Convert a submission in the registry. Only 0.4 has stored the key `scheduler` although it was empty."""
-    if not encoded.endswith(b'"scheduler":""}'):
-        return encoded
-    return convert_submission(encoded)
+def is_unconverted(submission: bytes) -> bool:
+    """Whether 0.4 has written this submission in the registry. No other release stores an empty `scheduler`."""
+    return submission.endswith(b',"scheduler":""}')
 
 
 def convert_submission(encoded: bytes) -> bytes:
@@ -27,23 +27,16 @@ def convert_submission(encoded: bytes) -> bytes:
     submission = msgspec.json.decode(encoded, type=dict[str, Any])
     if submission.get("has_new_defaults") or submission.pop("scheduler", ""):
         return encoded
-
-    spec = _with_former_defaults(submission.get("spec"))
-    if spec == submission.get("spec"):
-        return encoded
-    return msgspec.json.encode(submission | {"spec": spec})
+    return msgspec.json.encode(submission | {"spec": _with_former_defaults(submission.get("spec"))})
 
 
 def convert_applied_cron(transaction: dict[str, bytes | None]) -> dict[str, bytes | None]:
-    """Return the changes to a transaction of a cron job's log. From 0.5 on, an applied spec comes with a marker. Raises
-    msgspec.DecodeError."""
+    """Return the changes to a transaction of a cron job that 0.4 has created. A spec that 0.5 or 0.6 has applied comes
+    with a marker. Raises msgspec.DecodeError."""
     encoded = transaction.get(_CRON_SPEC)
     if not encoded or _HAS_NEW_DEFAULTS in transaction:
         return {}
-
-    spec = msgspec.json.decode(encoded)
-    converted = _with_former_defaults(spec)
-    return {} if converted == spec else {_CRON_SPEC: msgspec.json.encode(converted)}
+    return {_CRON_SPEC: msgspec.json.encode(_with_former_defaults(msgspec.json.decode(encoded)))}
 
 
 def _with_former_defaults(spec: Any) -> Any:

@@ -13,31 +13,31 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.apps.migrations.former_defaults import convert_submission
+from mesos_actor.apps.migrations.former_defaults import KINDS_WITH_DEFAULTS, convert_submission
 from mesos_actor.features.history.common_words import COMMON_WORDS
 from mesos_actor.features.history.job_rows import LENGTH_BYTES
 from mesos_actor.features.jobs.hosting.condensed import CondensedLog
 from mesos_actor.protocol.messages.history import MAX_RECORD_BYTES, HistoryRows
-
-_KINDS_WITH_DEFAULTS = ("batch", "cron")
 
 
 def migrate_history(path: Path) -> None:
     """Convert the history's file in one transaction. Raises sqlite3.Error."""
     with closing(sqlite3.connect(path)) as database, database:
         columns = {row[1] for row in database.execute("PRAGMA table_info(frameworks)")}
-        if "record" in columns:  # 0.4 itself kept no definitions
+        (named_format,) = database.execute("PRAGMA user_version").fetchone()
+        # 0.4 itself kept no definitions. A file that names its format has been migrated, and may have newer jobs.
+        if "record" in columns and not named_format:
             database.create_function("converted", 1, _convert_record, deterministic=True)
             database.execute(
                 "UPDATE frameworks SET record = converted(record) WHERE kind IN (?, ?) AND record != converted(record)",
-                _KINDS_WITH_DEFAULTS,
+                KINDS_WITH_DEFAULTS,
             )
 
 
 def convert_rows(rows: HistoryRows) -> HistoryRows:
     """Convert a page of a backup's history."""
     jobs = (
-        replace(row, record=_convert_record(row.record)) if row.kind in _KINDS_WITH_DEFAULTS else row
+        replace(row, record=_convert_record(row.record)) if row.kind in KINDS_WITH_DEFAULTS else row
         for row in rows.frameworks
     )
     return replace(rows, frameworks=tuple(jobs))

@@ -11,7 +11,12 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.apps.migrations.actor_modules import ActorModules
-from mesos_actor.apps.migrations.former_defaults import convert_applied_cron, convert_stored_submission
+from mesos_actor.apps.migrations.former_defaults import (
+    KINDS_WITH_DEFAULTS,
+    convert_applied_cron,
+    convert_submission,
+    is_unconverted,
+)
 from mesos_actor.apps.migrations.identities import missing_identities
 from mesos_actor.features.jobs.hosting.log import BEGINS, JobLog, chunks_of
 from mesos_actor.features.jobs.hosting.submission import SUBMISSION
@@ -34,6 +39,7 @@ class JobConverter:
         #: job -> each transaction of its log, when it was last converted -> the result
         self._converted: dict[FrameworkId, dict[Chunks, Chunks]] = {}
         self._modules: dict[FrameworkId, ActorModules] = {}
+        self._with_former_defaults: set[FrameworkId] = set()
 
     @property
     def archives(self) -> dict[WorkdirName, bytes]:
@@ -69,9 +75,12 @@ class JobConverter:
         changes: dict[str, bytes | None] = {}
         try:
             transaction = _TRANSACTION.decode(b"".join(chunk[1:] for chunk in chunks))
-            if submission := transaction.get(SUBMISSION):
-                changes[SUBMISSION] = convert_stored_submission(submission)
-            if job.kind == "cron":
+            submission = transaction.get(SUBMISSION)
+            if submission and job.kind in KINDS_WITH_DEFAULTS and is_unconverted(submission):
+                self._with_former_defaults.add(record.framework_id)
+                changes[SUBMISSION] = convert_submission(submission)
+
+            if job.kind == "cron" and record.framework_id in self._with_former_defaults:
                 changes |= convert_applied_cron(transaction)
             elif job.kind == "actors":
                 changes |= self._modules.setdefault(record.framework_id, ActorModules(record.info)).convert(transaction)

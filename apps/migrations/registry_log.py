@@ -1,8 +1,8 @@
-"""Rewrites a master's snapshot and log, so that today's rules lead from the one to the converted records of the old log.
+"""Rewrites a master's snapshot and log, so that today's rules lead from the new snapshot to the converted records.
 
 A master cannot know which of its last entries were committed, and each master migrates alone. So no entry is merged
-into the snapshot: each keeps its index and its term, and Raft settles the differing ends as after any restart. For that,
-the state after an entry must be the same on every master. It is the conversion of the old state after that entry.
+into the snapshot: each keeps its index and its term, and Raft settles the differing ends as after any restart. For
+that, the state after an entry must be the same on every master. It is the conversion of the old state after that entry.
 An entry stays as it is if it has that effect, and otherwise becomes a RewriteRecords.
 
 The new log is one segment, which makes all earlier ones obsolete. Its atomic creation commits the migration. The new

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from mesos_actor.protocol.ids import ClusterId, OperationId, Role, Term
-from mesos_actor.protocol.messages.registry import FoundCluster, SetWeight
+from mesos_actor.protocol.messages.registry import Command, FoundCluster, SetWeight
 from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.state_machine import (
+    PROPOSAL,
     Proposal,
     RegistryStateMachine,
     encode_proposal,
@@ -37,3 +40,8 @@ def check_a_repeat_gets_the_records_as_they_stand_now() -> None:
     assert again is not None and isinstance(again.outcome, Applied)
     assert value(machine) == 20
     assert again.outcome.records == (machine.state.weights[Role("r")],)
+
+
+def with_version(command: Command, version: int) -> bytes:
+    """An entry of term 1, as a release with another format has written it."""
+    return PROPOSAL + msgspec.msgpack.encode(Proposal(OperationId("x-P1"), Term(1), command, version=version))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import random
 from collections.abc import Callable
 
@@ -115,7 +116,7 @@ def test_the_file_says_what_it_is_and_has_a_record_a_line() -> None:
 
     assert lines[0] == (
         '{"format":"mesos-actor registry","version":1,"cluster_id":"c","index":7,"term":3,"digest":"a527f6cfdf6cedfa",'
-        '"exported_us":9,"records":['
+        f'"exported_us":9,"written_by":"{releases.THIS}","records":['
     )
     assert lines[1] == '{"t":"ClusterRecord","cluster_id":"c","next_agent":2,"next_framework":2,"key_fingerprint":"k"},'
     assert len(lines) == len(ALL) + 2
@@ -252,14 +253,23 @@ def test_an_operation_id_may_equal_the_id_of_a_framework_without_one() -> None:
     assert decode_backup(encode_backup(records, 1, 1, 0)).records == records
 
 
-def test_only_a_backup_of_this_release_or_the_previous_one_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backup_of_any_older_release_is_read_and_of_no_newer_one(monkeypatch: pytest.MonkeyPatch) -> None:
     def read(release: str) -> Backup:
         return decode_backup(encode_backup([msgspec.structs.replace(CLUSTER, release=release)], 1, 1, 1))
 
     monkeypatch.setattr(releases, "THIS", releases.Release(0, 10))
 
-    assert read("0.9").cluster_id == read("0.10").cluster_id == "c"
+    assert [read(release).cluster_id for release in ("0.6", "0.8", "0.9", "0.10")] == ["c"] * 4
     with pytest.raises(InvalidInput, match="is newer than this release"):
         read("0.11")
-    with pytest.raises(InvalidInput, match=r"restore it with mesos-actor 0\.8"):
-        read("0.8")
+
+
+def test_the_digest_holds_although_a_record_has_since_got_other_fields() -> None:
+    line = b'{"t":"ClusterRecord","next_agent":2,"cluster_id":"c","former":[1]}'
+    its_digest = hashlib.blake2b(b"1 3\n" + line, digest_size=8).hexdigest()
+    head = {"format": "mesos-actor registry", "version": 1, "cluster_id": "c", "index": 7, "term": 3, "exported_us": 9}
+    text = msgspec.json.encode(head | {"digest": its_digest, "records": [msgspec.Raw(line)]})
+
+    assert decode_backup(text).records == (ClusterRecord(ClusterId("c"), next_agent=2),)
+    with pytest.raises(InvalidInput, match="digest"):
+        decode_backup(text.replace(b"[1]", b"[2]"))

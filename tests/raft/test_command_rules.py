@@ -11,8 +11,7 @@ from mesos_actor.protocol.messages.registry import AdmitFramework, AppendToJob, 
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.accounts import size_of
 from mesos_actor.raft.registry_state import apply
-from mesos_actor.raft.rules.command_rules import entry_error, job_after_removal, job_with_chunk
-from mesos_actor.raft.segment import MAX_COMMAND_BYTES
+from mesos_actor.raft.rules.command_rules import MAX_COMMAND_BYTES, entry_error, job_after_removal, job_with_chunk
 from tests.raft.registry_samples import F0, FOUND, denied, done, state
 
 

@@ -30,7 +30,7 @@ from mesos_actor.protocol.messages.registry import Committed, ProposalRefused, P
 from mesos_actor.raft import progress as progress_module
 from mesos_actor.raft import pysyncobj_core as engine_module
 from mesos_actor.raft import state_machine as machine_module
-from mesos_actor.raft.log import MAX_COMMAND_BYTES
+from mesos_actor.raft.log import MAX_ENTRY_BYTES
 from mesos_actor.raft.snapshot import Snapshot, SnapshotStore, encode_snapshot
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encode_proposal
 from mesos_actor.simulation.world.host import SimOutlet
@@ -45,6 +45,7 @@ from tests.raft.danger_cases import (
 )
 from tests.raft.faulty_files import REPLACE_STEPS, Died, FaultyFiles
 from tests.raft.group import CLUSTER, DISKS, NO_OP, Group, Letter, Lone, entry, founded
+from tests.raft.machine_cases import with_version
 
 
 def deposed_with(group: Group, old: str, new: str, unacknowledged: int) -> list[OperationId]:
@@ -284,8 +285,8 @@ def test_r8_a_newer_command_stops_the_replica_and_is_not_stepped_over(monkeypatc
     """A command of a newer release is passed over in part: what follows is applied twice."""
     lone = Lone()
     command = SetWeight(Role("r"), 9)
-    newer = encode_proposal(Proposal(OperationId("x-P1"), Term(1), command, version=machine_module.FORMAT_VERSION + 1))
-    entries = [entry(3, 1, 5), LogEntry(4, Term(1), newer), entry(5, 1, 6)]
+    newer = with_version(command, machine_module.FORMAT_VERSION + 1)
+    entries = [entry(3, 1, 5), LogEntry(4, Term(1), newer), LogEntry(5, Term(1), newer)]
     lone.hear("b", lone.append("b", 1, (2, 1), entries, commit=5))
     for _ in range(3):
         with pytest.raises(StorageError, match="newer release"):
@@ -304,7 +305,7 @@ def test_r8_a_newer_command_stops_the_replica_and_is_not_stepped_over(monkeypatc
 def test_r9_entries_of_every_size_travel_whole() -> None:
     """A large entry is sent in chunks whose end is announced twice."""
     group = founded(3)
-    sizes = [k * 65_536 + d for k in (1, 2, 3) for d in (-31, -30, -1, 0, 1)] + [MAX_COMMAND_BYTES]
+    sizes = [k * 65_536 + d for k in (1, 2, 3) for d in (-31, -30, -1, 0, 1)] + [MAX_ENTRY_BYTES]
     data = [NO_OP + bytes([n]) * (size - 1) for n, size in enumerate(sizes)]
     for command in data:
         group.up["a"].submit(command)
@@ -318,7 +319,7 @@ def test_r9_no_larger_command_is_taken() -> None:
     lone = Lone()
     replica = elected(lone, ("b",))
     with pytest.raises(LocalError, match="at most"):
-        replica.submit(NO_OP * (MAX_COMMAND_BYTES + 1))
+        replica.submit(NO_OP * (MAX_ENTRY_BYTES + 1))
     assert replica.journal.last_index == 3
 
 

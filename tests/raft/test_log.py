@@ -15,7 +15,7 @@ from mesos_actor.protocol.errors import DiskFull, InternalError, LocalError, Sto
 from mesos_actor.raft import log as journal_module
 from mesos_actor.raft import segment as segment_module
 from mesos_actor.raft.files import DirectoryFiles
-from mesos_actor.raft.log import MAX_COMMAND_BYTES, Entry, Identity, Journal, read_identity, write_identity
+from mesos_actor.raft.log import MAX_ENTRY_BYTES, Entry, Identity, Journal, read_identity, write_identity
 from mesos_actor.raft.segment import HEADER_BYTES, MAX_VOTE_BYTES, EntryRecord, encode_record, segment_name
 from mesos_actor.runtime.storage.high_water import encode_mark
 from tests.raft.faulty_files import REPLACE_STEPS, Died, FaultyFiles
@@ -186,12 +186,12 @@ def test_misuse_of_the_log_is_an_internal_error(what: str) -> None:
 
 def test_sizes_are_bounded() -> None:
     files, journal = begun()
-    with pytest.raises(LocalError, match="at most 1048576"):
-        journal.add(bytes(MAX_COMMAND_BYTES + 1), 2, 1)
+    with pytest.raises(LocalError, match="at most 16711680"):
+        journal.add(bytes(MAX_ENTRY_BYTES + 1), 2, 1)
     with pytest.raises(LocalError, match="vote"):
         journal.setCurrentTerm(1, "é" * MAX_VOTE_BYTES)
     assert not journal.dirty
-    journal.add(bytes(MAX_COMMAND_BYTES), 2, 1 << 62)
+    journal.add(bytes(MAX_ENTRY_BYTES), 2, 1 << 62)
     journal.setCurrentTerm(1 << 62, "v" * MAX_VOTE_BYTES)
     journal.sync()
     journal.reset(1 << 62, 1 << 62)

@@ -35,6 +35,7 @@ from tests.raft.machine_cases import (
     founded,
     value,
     weight,
+    with_version,
 )
 from tests.strategies import messages
 
@@ -74,6 +75,7 @@ COMMANDS = (
     "TransferJob",
     "EndRestoreHold",
     "RaiseRelease",
+    "RewriteRecords",
     "ArchiveFrameworks",
     "RedeemInvitation",
     "RemoveKeys",
@@ -239,7 +241,7 @@ def test_clients_are_forgotten_the_least_recent_first() -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        encode_proposal(Proposal(OperationId("x-P1"), Term(1), SetWeight(Role("r"), 1), version=FORMAT_VERSION + 1)),
+        with_version(SetWeight(Role("r"), 1), FORMAT_VERSION + 1),
         PROPOSAL + msgspec.msgpack.encode({"operation_id": "x", "term": 1, "command": {"t": "NewCommand"}}),
         PROPOSAL + b"\xc1",
         PROPOSAL,

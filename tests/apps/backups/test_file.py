@@ -54,9 +54,9 @@ def test_a_file_that_was_cut_changed_or_reformatted_is_refused() -> None:
 
 def test_a_disk_gives_back_more_rows_than_a_page_holds(tmp_path: Path) -> None:
     usage = tuple(UsageHistory(day, "ann", "ads", "a") for day in range(2_200))
-    restore_history(tmp_path, [HistoryRows(usage=usage)])
+    restore_history(tmp_path / "history.db", [HistoryRows(usage=usage)])
     pages: list[HistoryRows] = []
 
-    read_history(tmp_path, pages.append)
+    read_history(tmp_path / "history.db", pages.append)
 
     assert tuple(row for page in pages for row in page.usage) == usage

@@ -48,6 +48,7 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
+from mesos_actor.protocol.releases import THIS
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import offline
 from mesos_actor.raft.backup import Backup, decode_backup, digest, encode_backup
@@ -552,6 +553,7 @@ def test_export_from_a_disk_warns(cli: Cli, tmp_path: Path, monkeypatch: pytest.
 
     monkeypatch.setattr(offline, "export_directory", export_directory)
     (tmp_path / place).mkdir(parents=True)
+    (tmp_path / place).with_name("release").write_text(f"{THIS}\n")
     ended = cli("registry", "export", "--work-dir", str(tmp_path))
 
     assert ended.status == 0

@@ -64,6 +64,28 @@ def test_the_former_name_of_another_host_does_not_lead_to_its_directory(base: Pa
     assert start_on("old", SERVER) == base / "by-host/old.2"
 
 
+def test_the_directory_of_an_old_release_stays_with_its_host(base: Path) -> None:
+    (base / "registry").mkdir(parents=True)
+
+    assert start_on("first", LAPTOP) == base
+    assert start_on("second", SERVER) == base / "by-host/second"
+    assert start_on("renamed", LAPTOP) == base
+
+
+@pytest.mark.parametrize("roles", [("master", "agent"), ("agent", "master")])
+def test_two_hosts_that_shared_the_directory_of_an_old_release_keep_it(
+    base: Path, roles: tuple[str, str]
+) -> None:
+    for role in roles:
+        (base / role).mkdir(parents=True)
+
+    for _ in range(2):
+        assert start_on("first", LAPTOP, roles[0]) == base
+        assert start_on("second", SERVER, roles[1]) == base
+    for name in ("third", "renamed"):
+        assert start_on(name, Location(system="c"), "agent") == base / "by-host/third"
+
+
 def test_a_damaged_record_is_written_anew() -> None:
     work_dir = start_on("first", LAPTOP)
     (work_dir / HOST_FILE).write_text("")

@@ -6,7 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.daemon.release_file import RELEASE_FILE, ReleasePort, check_release
+from mesos_actor.apps.daemon.release_file import (
+    RELEASE_FILE,
+    ReleasePort,
+    check_directory,
+    check_release,
+    open_directory,
+)
 from mesos_actor.apps.daemon.stopping import end_tasks
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import ConfigError
@@ -35,10 +41,18 @@ def test_an_older_stop_leaves_the_directory_alone(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == [RELEASE_FILE]
 
 
-@pytest.mark.parametrize(
-    ("text", "remedy"), [("0.11\n", "install mesos-actor 0.11"), ("0.8\n", "install mesos-actor 0.9"), ("", "damaged")]
-)
-def test_a_directory_of_another_release_is_refused(tmp_path: Path, text: str, remedy: str) -> None:
+@pytest.mark.parametrize(("before", "after"), [("0.6", "0.9"), ("0.7", "0.9"), ("0.9", "0.9"), ("0.10", "0.10")])
+def test_any_older_directory_opens_and_keeps_only_the_way_back_of_one_release(tmp_path, before, after):
+    (tmp_path / RELEASE_FILE).write_text(f"{before}\n")
+
+    check_directory(tmp_path)
+    open_directory(tmp_path)
+
+    assert str(check_release(tmp_path)) == after
+
+
+@pytest.mark.parametrize(("text", "remedy"), [("0.11\n", "install mesos-actor 0.11"), ("", "damaged")])
+def test_a_directory_of_a_newer_release_is_refused(tmp_path: Path, text: str, remedy: str) -> None:
     (tmp_path / RELEASE_FILE).write_text(text)
 
     with pytest.raises(ConfigError, match=remedy) as refusal:

@@ -145,7 +145,7 @@ def test_an_interrupt_ends_the_running_query_and_not_the_next(tmp_path: Path) ->
     counting = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 300000) SELECT count(*) FROM n"
 
     async def ask_twice() -> list[str]:
-        database = FileDatabase(tmp_path, lambda: 0)
+        database = FileDatabase(tmp_path / "history.db", lambda: 0)
         answers = asyncio.Queue[str]()
         interrupts = [database.interrupt]
 

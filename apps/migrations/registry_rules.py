@@ -1,7 +1,7 @@
 """Applies the log of an old registry by the rules under which it was written.
 
 Up to 0.5, each command named the version of the rules that it needed, and the highest version so far was in force.
-Version 9 is today's, and version 8 is that of 0.4. It differs in what it forgets, which is done here after the command.
+Version 9 is today's, and version 8 is that of 0.4. What it did besides is done here after each command.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from mesos_actor.apps.migrations import OLDEST_RELEASE, TOO_OLD_REMEDY
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL, is_batch
-from mesos_actor.protocol.messages.registry import CollectRecords, FrameworkRecord, RemoveFramework
+from mesos_actor.protocol.messages.registry import AddHttpSecrets, CollectRecords, FrameworkRecord, RemoveFramework, SecretFilesRecord
 from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.state_machine import (
     FORMAT_VERSION,
@@ -65,15 +65,23 @@ class OldRegistry(RegistryStateMachine):
         command = proposal.command
         if isinstance(command, RemoveFramework):
             proposal = replace(proposal, command=replace(command, awaits_history=False))
+        has_taken_files = bool(self.state.tables[SecretFilesRecord])
         result = super().apply_proposal(term, proposal)
         outcome = result.outcome
+        if not isinstance(outcome, Applied):
+            return result
 
-        if isinstance(outcome, Applied) and isinstance(command, RemoveFramework):
+        if isinstance(command, RemoveFramework):
             for record in outcome.records:
                 if isinstance(record, FrameworkRecord) and record.framework_id in self.state.frameworks:
                     self._forget_progress(record)
-        elif isinstance(outcome, Applied) and isinstance(command, CollectRecords):
+        elif isinstance(command, CollectRecords):
             outcome = replace(outcome, removed=(*outcome.removed, *self._forget_lost_agents(command.before_us)))
+        elif isinstance(command, AddHttpSecrets) and not has_taken_files:
+            # The first such command took over the secrets that were in the files of the key directory.
+            for secret in command.from_files:
+                self.state.put(secret)
+            outcome = replace(outcome, records=(*outcome.records, *command.from_files))
         return replace(result, outcome=outcome)
 
     def _forget_progress(self, record: FrameworkRecord) -> None:

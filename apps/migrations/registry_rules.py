@@ -12,7 +12,13 @@ from msgspec.structs import replace
 from mesos_actor.apps.migrations import OLDEST_RELEASE, TOO_OLD_REMEDY
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL, is_batch
-from mesos_actor.protocol.messages.registry import AddHttpSecrets, CollectRecords, FrameworkRecord, RemoveFramework, SecretFilesRecord
+from mesos_actor.protocol.messages.registry import (
+    AddHttpSecrets,
+    CollectRecords,
+    FrameworkRecord,
+    RemoveFramework,
+    SecretFilesRecord,
+)
 from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.state_machine import (
     FORMAT_VERSION,

@@ -73,9 +73,7 @@ def test_the_directory_of_an_old_release_stays_with_its_host(base: Path) -> None
 
 
 @pytest.mark.parametrize("roles", [("master", "agent"), ("agent", "master")])
-def test_two_hosts_that_shared_the_directory_of_an_old_release_keep_it(
-    base: Path, roles: tuple[str, str]
-) -> None:
+def test_two_hosts_that_shared_the_directory_of_an_old_release_keep_it(base: Path, roles: tuple[str, str]) -> None:
     for role in roles:
         (base / role).mkdir(parents=True)
 

@@ -16,8 +16,8 @@ from mesos_actor.protocol.messages.access import HttpSecret
 from mesos_actor.protocol.messages.registry import (
     AddHttpSecrets,
     AdmitAgent,
-    HttpSecretRecord,
     CollectRecords,
+    HttpSecretRecord,
     MarkUnreachable,
     RaiseRelease,
     RemoveFramework,

@@ -69,13 +69,16 @@ def _read(path: Path, files: Files, now_us: int, machine: RegistryStateMachine) 
     journal = Journal.open(files, identity, salvage=True)
     snapshot, entries = read_replica(files, journal)
 
-    applied, of_term = journal.first_index, 0
+    applied = journal.first_index
+    of_term = 0
     if snapshot is not None:
         machine.restore(snapshot.state)
-        applied, of_term = snapshot.index, snapshot.term
+        applied = snapshot.index
+        of_term = snapshot.term
     for data, index, term in entries:
         machine.apply(term, data)
-        applied, of_term = index, term
+        applied = index
+        of_term = term
 
     records = machine.state.records()
     if machine.state.cluster is None:

@@ -20,8 +20,8 @@ from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.storage.sqlite_format import check_format
-from mesos_actor.runtime.store import sync_directory
-from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE
+from mesos_actor.runtime.store import SCHEMA_VERSION, sync_directory
+from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, STORE_FILE
 
 RELEASE_FILE = "release"
 """The name of the file with the oldest release that may use a directory."""
@@ -67,6 +67,7 @@ def check_directory(directory: Path) -> None:
 
         check_age(directory)
 
+    check_format(directory / STORE_FILE, SCHEMA_VERSION)
     if (directory / REGISTRY_DIRECTORY).exists():  # an agent loads no module of a master
         from mesos_actor.features.history.shell import store as history
         from mesos_actor.features.results.shell import store as results

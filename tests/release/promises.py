@@ -15,8 +15,6 @@ from __future__ import annotations
 import inspect
 import json
 import pkgutil
-import shutil
-import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 from pathlib import Path
@@ -83,7 +81,7 @@ from mesos_actor.protocol.messages import (
     questions,
     scheduler,
 )
-from mesos_actor.raft.backup import Backup, encode_backup
+from mesos_actor.raft.backup import Backup
 from mesos_actor.raft.log import Identity
 from mesos_actor.raft.segment import EntryRecord, Header, VoteRecord
 from mesos_actor.raft.snapshot import Snapshot
@@ -91,7 +89,7 @@ from mesos_actor.raft.state_machine import Image, Proposal
 from mesos_actor.transport.invitations import Token
 from scripts.generate.pages import job_files, json_rows
 from tests import python_api
-from tests.damage.specimens import SPECIMENS
+from tests.release import registry_cases
 from tests.release.answers import sample_answers
 
 FROZEN = Path(__file__).with_name(".frozen")
@@ -104,6 +102,8 @@ UNREAD_FIELDS = {
     ("jobs.Submission", "has_new_defaults"): "always true, and last read by 0.6",
     ("user_actors.Assignment", "code"): "always empty",
     ("user_actors.Report", "has_code"): "always false",
+    ("protocol.AdmitAgent", "inherits_cordon"): "always true, and last read by 0.6",
+    ("protocol.ForgetAgents", "retires_keys"): "always true, and last read by 0.6",
 }
 """The optional fields that the samples have and this release lacks, each with why neither the previous release nor
 stored data needs it. A sample cannot show whether a field is read, so an unlisted field has gone by mistake."""
@@ -453,15 +453,7 @@ def freeze(samples: Path) -> None:
             owners.setdefault(owner, {})[member] = traits
         lines = (f"{json.dumps(owner)}: {json.dumps(owners[owner])}" for owner in sorted(owners))
         (samples / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
-    with tempfile.TemporaryDirectory() as temporary:
-        for specimen in SPECIMENS:
-            (directory := Path(temporary, specimen.name)).mkdir()
-            specimen.make(directory)
-            if specimen.name == "master's registry":
-                records: Any = specimen.read(shutil.copytree(directory, Path(temporary, "read")))
-                shutil.rmtree(Path(temporary, "read"))
-                (samples / "backup.json").write_bytes(encode_backup(records, 120, 1, 0))
-        shutil.make_archive(str(samples / "disk"), "gztar", temporary, owner="root", group="root")
+    registry_cases.record(samples)
 
 
 if __name__ == "__main__":

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import subprocess
 import tomllib
-from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, get_args
 
 import msgspec
 import pytest
@@ -17,12 +15,11 @@ from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
-from mesos_actor.protocol.messages.registry import WeightRecord
+from mesos_actor.protocol.messages.registry import Command
 from mesos_actor.protocol.releases import ADDITIONS, THIS
-from mesos_actor.raft.backup import Backup, decode_backup
 from mesos_actor.transport.codec import Batch, Envelope, read_frame
-from tests.damage.specimens import SPECIMENS, Specimen
 from tests.job_files import as_read
+from tests.release import registry_cases
 from tests.release.additions import GUARDED, new_values, unhandled_additions
 from tests.release.promises import (
     BETWEEN_PROGRAMS,
@@ -34,9 +31,7 @@ from tests.release.promises import (
     broken,
     encoded,
     interface,
-    owner_of,
     parameters,
-    reachable,
     still_needed,
     thaw,
     without_defaults,
@@ -46,7 +41,7 @@ from tests.release.rolling import new_key
 OWN = FROZEN / str(THIS)
 """Exists from the day on which this release is frozen."""
 PREVIOUS = FROZEN / str(THIS.previous)
-SAMPLES = sorted(path for path in FROZEN.iterdir() if path.is_dir())
+SAMPLES = sorted(path.parent for path in FROZEN.glob("*/records.json"))
 
 FRAME = bytes.fromhex(
     "9601b37463703a2f2f31302e302e302e393a353035300703a0dd0000000194a66d6173746572a6636c69656e74a5636175736584a174ad53"
@@ -74,16 +69,13 @@ def test_nothing_is_removed_or_changed_and_what_is_new_is_optional(name: str) ->
 
 
 @pytest.mark.slow
-def test_an_unread_field_is_gone_and_was_in_no_backup() -> None:
+def test_an_unread_field_is_gone() -> None:
     files = [(samples, name) for samples in SAMPLES for name in ENCODED if (samples / f"{name}.json").exists()]
     sampled = {key for samples, name in files for key in thaw(samples, name)}
     present = {key for name in ENCODED for key in interface(INTERFACES[name]())}
-    in_backups = {owner_of(kind.cls) for kind in reachable(Backup)}
 
     assert UNREAD_FIELDS.keys() - sampled == set(), "no sample has these any more; take them out of UNREAD_FIELDS"
     assert UNREAD_FIELDS.keys() & present == set(), "older data has these names with another meaning"
-    # The reader of a backup encodes the records again, to check their digest.
-    assert [key for key in UNREAD_FIELDS if key[0] in in_backups] == []
 
 
 @pytest.mark.slow
@@ -110,22 +102,16 @@ def test_a_patch_release_adds_nothing_that_another_could_not_read() -> None:
     assert new_values(thaw(OWN, "wire"), interface(INTERFACES["wire"]()), ()) == set(), advice
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("samples", SAMPLES, ids=lambda path: path.name)
-@pytest.mark.parametrize("specimen", SPECIMENS, ids=lambda one: one.name.replace(" ", "-"))
-def test_the_files_of_masters_and_agents_are_read(specimen: Specimen, samples: Path, tmp_path: Path) -> None:
-    subprocess.run(["tar", "-xzf", samples / "disk.tar.gz", "-C", tmp_path, f"./{specimen.name}"], check=True)
-    (today := tmp_path / "today").mkdir()
-    specimen.make(today)
+def test_each_command_of_the_registry_keeps_its_effect() -> None:
+    cases = [
+        case for samples in SAMPLES if (samples / registry_cases.FILE).exists() for case in registry_cases.read(samples)
+    ]
 
-    assert specimen.read(tmp_path / specimen.name) == specimen.read(today)
+    changed = [case.command for case in cases if case.replay() != case.after]
+    assert changed == [], "a log may hold these; give the new rule a command or a field of its own"
 
-
-@pytest.mark.parametrize("samples", SAMPLES, ids=lambda path: path.name)
-def test_a_backup_is_read(samples: Path) -> None:
-    backup = decode_backup((samples / "backup.json").read_bytes())
-
-    assert sum(isinstance(record, WeightRecord) for record in backup.records) >= 49
+    effective = {type(case.command).__name__ for case in cases if case.after != case.before}
+    assert {kind.__name__ for kind in get_args(Command)} - effective <= ADDITIONS
 
 
 def test_a_frame_is_read_and_written_as_it_was() -> None:

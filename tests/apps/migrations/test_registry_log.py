@@ -104,8 +104,10 @@ def test_masters_agree_wherever_their_snapshots_and_logs_have_ended():
 
     for in_snapshot, length in itertools.combinations_with_replacement(range(1, count + 1), 2):
         journal, follower, own_entries = open_disk(migrated(log.disk(length, in_snapshot)))
-        assert (journal.last_index, journal.last_term) == (FIRST_INDEX + length - 1, TERM)
-        assert (journal.getCurrentTerm(), journal.getVotedForNodeId()) == (TERM + 1, "b")
+        assert journal.last_index == FIRST_INDEX + length - 1
+        assert journal.last_term == TERM
+        assert journal.getCurrentTerm() == TERM + 1
+        assert journal.getVotedForNodeId() == "b"
 
         # The leader's own snapshot is the latest from which its log still reaches the follower's end.
         received = leaders[length] if length < count else []

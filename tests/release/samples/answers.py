@@ -38,6 +38,12 @@ OF_A_LEADER = (
     *("status.master_id", "status.term", "status.now_us", "status.agents.gone", "*.origin", "*.left_ms"),
     *("tasks[saved/saved* leaver *", "*tasks[*].launched_us", "*tasks[*].updated_us"),
 )
+OF_THE_CALENDAR = (
+    # The cron job `leap-day` is job 4. It misses a run every four years.
+    "*[leap-day *].progress.failed",
+    "show 4.job.progress.failed",
+    "cron list[leap-day *].next",
+)
 OF_THE_UPGRADE = ("hosts[*].version", "hosts[*].release", "status.problem*")
 NOT_IN_A_BACKUP = (
     # Saved results and the actor's module. Without that, the actor does not run, and takes no resources.
@@ -81,7 +87,7 @@ def values_of(answer: Any, path: str) -> Iterator[tuple[str, Any]]:
 
 def await_equal(machine: Machine, recorded: dict[str, Any], release: Release, *, is_restored: bool) -> None:
     """Wait until the cluster gives each recorded value again. Hosts have to report first, and tasks to start."""
-    patterns = [*RUNNING, *OF_A_LEADER, *OF_THE_UPGRADE, *(NOT_IN_A_BACKUP if is_restored else ())]
+    patterns = [*RUNNING, *OF_A_LEADER, *OF_THE_CALENDAR, *OF_THE_UPGRADE, *(NOT_IN_A_BACKUP if is_restored else ())]
     patterns += [pattern for last, changed in CHANGED_AFTER.items() if release <= last for pattern in changed]
     is_excepted = re.compile("|".join(re.escape(pattern).replace(r"\*", ".*") for pattern in patterns)).fullmatch
 

@@ -77,7 +77,7 @@ class SlowDisks:
         self._hand_over_at_s = self._handed_over_s + (HAND_OVER_AGAIN_S if is_still_slow else CIRCLE_S)
 
     def timings(self) -> dict[str, Timings]:
-        """Return the sync times of this master and of the followers that answer. A master of 0.6 reports none."""
+        """Return the sync times of this master and of the followers that answer."""
         replica = self._replica
         found = {
             name: follower.syncs

@@ -21,7 +21,13 @@ from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.storage.sqlite_format import check_format
 from mesos_actor.runtime.store import SCHEMA_VERSION, sync_directory
-from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, STORE_FILE
+from mesos_actor.runtime.work_directory import (
+    HISTORY_FILE,
+    LAUNCHER_DIRECTORY,
+    REGISTRY_DIRECTORY,
+    RESULTS_FILE,
+    STORE_FILE,
+)
 
 RELEASE_FILE = "release"
 """The name of the file with the oldest release that may use a directory."""
@@ -47,8 +53,8 @@ def check_release(directory: Path) -> Release | None:
     hint = f"If {found} has never run here, {path} is damaged"
     if found > releases.THIS:
         raise ConfigError(
-            f"work_dir: the upgrade of {directory} to mesos-actor {found} was finished, so {releases.THIS} cannot use "
-            f"it any more; install mesos-actor {found}. {hint}"
+            f"work_dir: {directory} may hold data that needs mesos-actor {found}, so {releases.THIS} cannot use it any "
+            f"more; install mesos-actor {found}. {hint}"
         )
     return found
 
@@ -66,6 +72,7 @@ def check_directory(directory: Path) -> None:
         from mesos_actor.apps.migrations.directory import check_age
 
         check_age(directory)
+    _check_stopped(directory)
 
     check_format(directory / STORE_FILE, SCHEMA_VERSION)
     if (directory / REGISTRY_DIRECTORY).exists():  # an agent loads no module of a master
@@ -76,13 +83,28 @@ def check_directory(directory: Path) -> None:
         check_format(directory / RESULTS_FILE, results.FORMAT_VERSION)
 
 
+def _check_stopped(directory: Path) -> None:
+    """An agent that skips a release cannot talk to the launcher of its tasks, and probably not to its masters."""
+    found = check_release(directory)
+    if (found is not None and found >= releases.THIS.previous) or not (directory / LAUNCHER_DIRECTORY).is_dir():
+        return
+    from mesos_actor.isolation.launcher.container import running_in
+
+    if running_in(str(directory / LAUNCHER_DIRECTORY)):
+        raise ConfigError(
+            f"work_dir: tasks still run in {directory}, and only a stopped cluster can skip a release; install the "
+            "release that ran here again, and either finish the upgrade to the next one or run `mesos-actor stop`"
+        )
+
+
 def open_directory(directory: Path) -> None:
     """Migrate a directory that has passed `check_directory`, and close it to the releases before the previous one.
     Raises DiskFull, StorageError and OSError, after which it can be repeated."""
     if needs_migration(directory):
         from mesos_actor.apps.migrations.directory import migrate_directory
 
-        migrate_directory(directory)
+        if migrate_directory(directory):  # the previous release does not know the commands of a rewritten log
+            _write_release(directory, releases.THIS)
     close_to_older_releases(directory)
 
 

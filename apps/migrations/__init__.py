@@ -19,7 +19,7 @@ from mesos_actor.protocol.releases import Release
 OLDEST_RELEASE = Release(0, 4)
 """The first release whose data can be migrated."""
 TOO_OLD_REMEDY = (
-    f"start the cluster once with mesos-actor {OLDEST_RELEASE}, export a backup there, and import that here"
+    f"export a backup while a master and an agent run mesos-actor {OLDEST_RELEASE} or later, and import that here"
 )
 """The way out for a registry that is older."""
 UNCHANGED_SINCE = Release(0, 7)

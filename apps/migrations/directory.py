@@ -72,11 +72,10 @@ def _has_older_store(store: Path) -> bool:
     return any(isinstance(identity, AgentIdentityRecord) and not identity.resources for identity in identities)
 
 
-def migrate_directory(directory: Path) -> None:
-    """Bring all stores to today's formats. A running daemon's locks keep it out. Raises DiskFull, StorageError,
-    OSError."""
-    if (directory / REGISTRY_DIRECTORY).is_dir():
-        _migrate_master(directory)
+def migrate_directory(directory: Path) -> bool:
+    """Bring all stores to today's formats, and return whether the registry's log was rewritten. A running daemon's
+    locks keep it out. Raises DiskFull, StorageError, OSError."""
+    is_rewritten = (directory / REGISTRY_DIRECTORY).is_dir() and _migrate_master(directory)
 
     if sandboxes_of(directory).is_dir():
         from mesos_actor.apps.migrations.output_notes import migrate_sandboxes
@@ -86,9 +85,10 @@ def migrate_directory(directory: Path) -> None:
             migrate_sandboxes(sandboxes_of(directory))
         finally:
             os.close(lock)
+    return is_rewritten
 
 
-def _migrate_master(directory: Path) -> None:
+def _migrate_master(directory: Path) -> bool:
     from mesos_actor.apps.migrations.history import migrate_history
     from mesos_actor.apps.migrations.output_notes import migrate_saved_results
     from mesos_actor.apps.migrations.registry_log import migrate_registry
@@ -97,10 +97,11 @@ def _migrate_master(directory: Path) -> None:
     results = directory / RESULTS_FILE
     with contextlib.closing(DirectoryFiles(directory / REGISTRY_DIRECTORY)) as files:
         if not migrate_registry(files, lambda archives: store_archives(results, archives)):
-            return
+            return False
         for path, migrate in ((directory / HISTORY_FILE, migrate_history), (results, migrate_saved_results)):
             if path.exists():
                 _change_unless_damaged(path, migrate)
+    return True
 
 
 def store_archives(results: Path, archives: Mapping[WorkdirName, bytes]) -> None:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from mesos_actor.apps.migrations import OLDEST_RELEASE, UNCHANGED_SINCE
 from mesos_actor.apps.migrations.job_logs import JobConverter
-from mesos_actor.apps.migrations.registry_rules import OLDEST_VERSION, OldRegistry, read_proposal
+from mesos_actor.apps.migrations.registry_rules import OLDEST_VERSION, VERSION_OF_0_4, OldRegistry, read_proposal
 from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     AnyClusterRecord,
@@ -53,7 +53,7 @@ _RESTORED_VERSION = 1
 
 
 def is_too_old(files: Files) -> bool:
-    """Whether the registry needs the rules of a release before 0.4. Raises StorageError."""
+    """Whether 0.4 has never led this registry, or its log begins before 0.3. Raises StorageError."""
     identity = read_identity(files)
     if identity is None:
         return False
@@ -61,10 +61,10 @@ def is_too_old(files: Files) -> bool:
     finish_interrupted(files)
     snapshot, entries = read_replica(files, Journal.open(files, identity))
     image = decode_image(snapshot.state) if snapshot else Image(())
-    first = next(filter(None, (read_proposal(data) for data, _, _ in entries)), None)
-    if first is None and image.version == _RESTORED_VERSION:
+    versions = [proposal.version for data, _, _ in entries if (proposal := read_proposal(data))]
+    if not versions and image.version == _RESTORED_VERSION:
         return has_only_older_agents(image.records)
-    return max(image.version, first.version if first else 0) < OLDEST_VERSION
+    return max([image.version, *versions[:1]]) < OLDEST_VERSION or max([image.version, *versions]) < VERSION_OF_0_4
 
 
 def has_only_older_agents(records: ClusterRecords) -> bool:

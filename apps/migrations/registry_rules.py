@@ -1,7 +1,8 @@
 """Applies the log of an old registry by the rules under which it was written.
 
 Up to 0.5, each command named the version of the rules that it needed, and the highest version so far was in force.
-Version 9 is today's, and version 8 is that of 0.4. What it did besides is done here after each command.
+Version 9 is today's, and version 8 is that of 0.4. A log of 0.4 may begin with 0.3's commands, of version 7. What the
+older rules did differently is done here after each command.
 """
 
 from __future__ import annotations
@@ -16,9 +17,12 @@ from mesos_actor.protocol.messages.registry import (
     AddHttpSecrets,
     CollectRecords,
     FrameworkRecord,
+    KeyRecord,
     RemoveFramework,
+    RemoveKeys,
     SecretFilesRecord,
 )
+from mesos_actor.protocol.ownership import JOB_PRINCIPAL
 from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.state_machine import (
     FORMAT_VERSION,
@@ -30,8 +34,10 @@ from mesos_actor.raft.state_machine import (
     decode_proposal,
 )
 
-OLDEST_VERSION = 8
+VERSION_OF_0_4 = 8
 """The version of the rules of 0.4."""
+OLDEST_VERSION = 7
+"""The oldest version of the rules that a log may begin with."""
 _PROPOSALS = msgspec.msgpack.Decoder(Proposal)
 
 
@@ -65,13 +71,14 @@ class OldRegistry(RegistryStateMachine):
             self.version = max(self.version, proposal.version)
         if self.version < OLDEST_VERSION:
             raise StorageError(f"the registry holds commands of a release before {OLDEST_RELEASE}; {TOO_OLD_REMEDY}")
-        if self.version > OLDEST_VERSION:
+        if self.version > VERSION_OF_0_4:
             return super().apply_proposal(term, proposal)
 
         command = proposal.command
         if isinstance(command, RemoveFramework):
             proposal = replace(proposal, command=replace(command, awaits_history=False))
         has_taken_files = bool(self.state.tables[SecretFilesRecord])
+        keys_before = dict(self.state.keys) if isinstance(command, RemoveKeys) else {}
         result = super().apply_proposal(term, proposal)
         outcome = result.outcome
         if not isinstance(outcome, Applied):
@@ -88,7 +95,17 @@ class OldRegistry(RegistryStateMachine):
             for secret in command.from_files:
                 self.state.put(secret)
             outcome = replace(outcome, records=(*outcome.records, *command.from_files))
+        elif isinstance(command, RemoveKeys) and self.version < VERSION_OF_0_4:
+            self._restore_job_keys(keys_before, command.name)
         return replace(result, outcome=outcome)
+
+    def _restore_job_keys(self, before: dict[str, KeyRecord], name: str) -> None:
+        """A user's jobs kept their keys when the user was revoked, and a job's revoked key left no record."""
+        for key_id, key in before.items():
+            if key.user == JOB_PRINCIPAL + name:
+                self.state.put(key)
+            elif name in (key_id, key.user) and key_id in self.state.keys:
+                self.state.drop(self.state.keys[key_id])
 
     def _forget_progress(self, record: FrameworkRecord) -> None:
         """Of a small batch that has finished without output files, only the submission stayed."""

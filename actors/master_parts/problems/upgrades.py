@@ -43,7 +43,7 @@ def of_upgrade(view: View) -> Iterator[Problem]:
             kind="upgrade-unfinished",
             severity="warning",
             title=f"The upgrade to {newest} is not finished",
-            text=f"The cluster's release is still {cluster.finished_release}, so it refuses what is new in {newest}.",
+            text=f"Until it is, the cluster refuses what is new in {newest}.",
             remedy="Once an operator trusts the new release, this command allows that, and ends any way back.",
             command=command("finish-upgrade"),
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
 import pytest
@@ -58,3 +59,15 @@ def test_a_directory_of_a_newer_release_is_refused(tmp_path: Path, text: str, re
     with pytest.raises(ConfigError, match=remedy) as refusal:
         ReleasePort(tmp_path)
     assert str(tmp_path / RELEASE_FILE) in str(refusal.value)  # a flipped bit can make any of these
+
+
+@pytest.mark.parametrize(("release", "is_refused"), [(None, True), ("0.8", True), ("0.9", False)])
+def test_an_agent_skips_no_release_while_its_tasks_run(tmp_path, monkeypatch, release, is_refused):
+    monkeypatch.setattr("mesos_actor.isolation.launcher.container.running_in", lambda _directory: ["training.0"])
+    (tmp_path / "launcher").mkdir()
+    if release:
+        (tmp_path / RELEASE_FILE).write_text(release)
+
+    with pytest.raises(ConfigError, match="only a stopped cluster") if is_refused else contextlib.nullcontext():
+        check_directory(tmp_path)
+    assert str(check_release(tmp_path)) == str(release)

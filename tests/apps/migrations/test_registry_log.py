@@ -12,18 +12,24 @@ import pytest
 from mesos_actor.apps.migrations.registry_log import is_too_old, migrate_registry
 from mesos_actor.features.jobs.hosting.submission import read_state
 from mesos_actor.protocol.errors import DiskFull
+from mesos_actor.protocol.keys import key_id
 from mesos_actor.protocol.messages.access import HttpSecret
 from mesos_actor.protocol.messages.registry import (
     AddHttpSecrets,
+    AddInvitation,
+    AddJobKey,
     AdmitAgent,
+    AdmitFramework,
     CollectRecords,
     HttpSecretRecord,
     MarkUnreachable,
     RaiseRelease,
+    RedeemInvitation,
     RemoveFramework,
+    RemoveKeys,
     SetWeight,
 )
-from mesos_actor.protocol.messages.values import AgentInfo
+from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft.memory_files import MemoryFiles
 from tests.apps.migrations.old_logs import FIRST_INDEX, TERM, OldLog, final_state, log_state, open_disk
@@ -239,3 +245,20 @@ def test_the_registry_of_a_newer_cluster_is_left_as_it_is():
 @pytest.mark.parametrize(("version", "is_refused"), [(2, True), (7, True), (8, False), (9, False)])
 def test_only_rules_from_before_0_4_are_too_old(version, is_refused):
     assert is_too_old(OldLog(version).disk()) is is_refused
+
+
+@pytest.mark.parametrize("by_user", [True, False])
+def test_a_log_of_0_4_that_began_under_0_3_keeps_what_a_revocation_did_then(by_user):
+    log = OldLog(7)
+    log.add(AddInvitation("i" * 40, "ann", 1, 100, "olga", 1))
+    log.add(RedeemInvitation(key_id("i" * 40), "k" * 40, "laptop", 2))
+    log.add(AdmitFramework(FrameworkInfo("job", principal="ann"), "operation", 3))
+    log.add(AddJobKey("c-0000", "j" * 40, 4))
+    log.add(RemoveKeys("ann" if by_user else key_id("j" * 40)))
+    log.version = 8
+    log.add(SetWeight("lab", 2_000))
+    assert not is_too_old(log.disk())
+
+    keys = final_state(migrated(log.disk())).keys.values()
+
+    assert [(key.public, key.is_expired) for key in keys] == [(("j" if by_user else "k") * 40, False)]

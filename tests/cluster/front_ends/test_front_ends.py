@@ -19,7 +19,6 @@ from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
 from mesos_actor.features.commands.instances import MAX_FOLLOWED
 from mesos_actor.features.job_client.shell.programs import ProgramJob
 from mesos_actor.features.jobs.specs.front_ends import ACTORS
-from mesos_actor.features.jobs.specs.options import RENAMED
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import read_process
 from mesos_actor.runtime.logs import MemoryLog
@@ -101,10 +100,9 @@ def test_the_reference_names_each_key_with_another_meaning() -> None:
 
 
 @pytest.mark.parametrize("way", ["jobs", "commands", "calls", "actors"])
-def test_an_old_spelling_is_refused_with_the_new_one(lab: Lab, way: str) -> None:
-    for old, new in (RENAMED | {"image": "container"}).items():
-        with pytest.raises(InvalidInput, match=f"^{old}: .*; write {new}="), lab.start(way, "true", {old: 1}):
-            pass
+def test_an_image_is_refused_with_the_key_for_it(lab: Lab, way: str) -> None:
+    with pytest.raises(InvalidInput, match=r"^image: .*; write container="), lab.start(way, "true", {"image": 1}):
+        pass
 
 
 # -- the steps of the admission -------------------------------------------------------------------------------------

@@ -53,7 +53,7 @@ _RESTORED_VERSION = 1
 
 
 def is_too_old(files: Files) -> bool:
-    """Whether 0.4 has never led this registry, or its log begins before 0.3. Raises StorageError."""
+    """Whether the cluster has never run 0.4, or its log begins before 0.3. Raises StorageError."""
     identity = read_identity(files)
     if identity is None:
         return False
@@ -62,9 +62,18 @@ def is_too_old(files: Files) -> bool:
     snapshot, entries = read_replica(files, Journal.open(files, identity))
     image = decode_image(snapshot.state) if snapshot else Image(())
     versions = [proposal.version for data, _, _ in entries if (proposal := read_proposal(data))]
-    if not versions and image.version == _RESTORED_VERSION:
-        return has_only_older_agents(image.records)
-    return max([image.version, *versions[:1]]) < OLDEST_VERSION or max([image.version, *versions]) < VERSION_OF_0_4
+    is_just_restored = not versions and image.version == _RESTORED_VERSION
+    if not is_just_restored and max([image.version, *versions[:1]]) < OLDEST_VERSION:
+        return True
+    if max([image.version, *versions]) >= VERSION_OF_0_4:
+        return False
+
+    # 0.4 raised the version only for a command that needed that.
+    old = OldRegistry()
+    old.load_image(image)
+    for data, _, term in entries:
+        old.apply(term, data)
+    return has_only_older_agents(old.state.records())
 
 
 def has_only_older_agents(records: ClusterRecords) -> bool:

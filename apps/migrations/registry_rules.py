@@ -1,7 +1,7 @@
 """Applies the log of an old registry by the rules under which it was written.
 
 Up to 0.5, each command named the version of the rules that it needed, and the highest version so far was in force.
-Version 9 is today's, and version 8 is that of 0.4. A log of 0.4 may begin with 0.3's commands, of version 7. What the
+Version 9 is today's, and version 8 is that of 0.4. A log of 0.4 may begin under 0.3, with version 7. What the
 older rules did differently is done here after each command.
 """
 

@@ -242,9 +242,16 @@ def test_the_registry_of_a_newer_cluster_is_left_as_it_is():
     assert {name: files.read(name) for name in files.names()} == before
 
 
-@pytest.mark.parametrize(("version", "is_refused"), [(2, True), (7, True), (8, False), (9, False)])
-def test_only_rules_from_before_0_4_are_too_old(version, is_refused):
-    assert is_too_old(OldLog(version).disk()) is is_refused
+@pytest.mark.parametrize(
+    ("version", "agent", "is_refused"),
+    [(2, "0.4.0", True), (7, "0.3.0", True), (7, "0.4.0", False), (8, "0.3.0", False), (9, "0.5.0", False)],
+)
+def test_only_a_cluster_from_before_0_4_is_too_old(version, agent, is_refused):
+    log = OldLog(version)
+    info = AgentInfo("north", "tcp://north:5051/agent", Resources.of(cpus=1), version=agent)
+    log.add(AdmitAgent(info, "registration", 1))
+
+    assert is_too_old(log.disk()) is is_refused
 
 
 @pytest.mark.parametrize("by_user", [True, False])

@@ -12,8 +12,15 @@ from mesos_actor.protocol.ids import OperationId, TaskId
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import PullImage, SampleJob
 from mesos_actor.protocol.messages.jobs import SubmitJob
-from mesos_actor.protocol.messages.scheduler import EditTemplates, Identities, Instruction, RequestStops, Teardown
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, InstanceCapacity
+from mesos_actor.protocol.messages.scheduler import (
+    EditTemplates,
+    Identities,
+    InstanceCapacity,
+    Instruction,
+    RequestStops,
+    Teardown,
+)
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo
 
 
 class BuiltInFramework(Framework):

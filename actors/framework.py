@@ -63,6 +63,7 @@ from mesos_actor.protocol.messages.jobs import SubmitJob
 from mesos_actor.protocol.messages.scheduler import (
     EditTemplates,
     Identities,
+    InstanceCapacity,
     Instruction,
     OperationResult,
     RequestStops,
@@ -78,7 +79,6 @@ from mesos_actor.protocol.messages.values import (
     ExecutorInfo,
     FrameworkInfo,
     GroupVolume,
-    InstanceCapacity,
     Launch,
     Offer,
     OutputLimit,

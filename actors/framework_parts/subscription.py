@@ -19,13 +19,14 @@ from mesos_actor.protocol.messages.records import SubscriptionRecord
 from mesos_actor.protocol.messages.scheduler import (
     Heartbeat,
     Identities,
+    InstanceCapacity,
     Refused,
     RequestDemand,
     Revive,
     Subscribe,
     Suppress,
 )
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, InstanceCapacity
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo
 from mesos_actor.protocol.senders import Sender
 
 CHANGE_REPEAT_US = 2 * SECOND_US

@@ -35,8 +35,7 @@ from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, 
 from mesos_actor.protocol.messages.agents import ShutdownExecutor
 from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.operations import MovePhase, MoveVolume, PollTransfer, TransferReport, VolumeMove
-from mesos_actor.protocol.messages.scheduler import OperationResult, VoluntaryStop
-from mesos_actor.protocol.messages.values import InstanceCapacity
+from mesos_actor.protocol.messages.scheduler import InstanceCapacity, OperationResult, VoluntaryStop
 from mesos_actor.protocol.ownership import VOLUME_MOVE
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resource

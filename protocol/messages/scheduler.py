@@ -33,7 +33,6 @@ from mesos_actor.protocol.messages.values import (
     Offer,
     Status,
 )
-from mesos_actor.protocol.messages.values.capacity import InstanceCapacity
 from mesos_actor.protocol.resources.bundle import Resources
 
 EXPIRED = "Framework has been removed: it was disconnected for longer than its failover timeout"
@@ -157,6 +156,20 @@ class Identities(Value, frozen=True):
     """These are not listed, but their ports are kept."""
     is_complete: bool = True
     """False while a new service has not placed all its instances."""
+
+
+class InstanceCapacity(Value, frozen=True):
+    """The capacity that an instance of a submitted service has had on a host. It stays allocated while the instance is
+    down."""
+
+    agent_id: Id[AgentId]
+    """The agent of that host."""
+    resources: Resources
+    """The instance's scalars and ports, without roles."""
+    is_due: bool = False
+    """Whether the instance may start now. Otherwise it is in its back-off, and its capacity is not offered."""
+    ended_task: Id[TaskId] = TaskId("")
+    """The task whose capacity it was. The master has kept that capacity by itself since the task's end."""
 
 
 class RequestDemand(Message, frozen=True):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 from msgspec.structs import replace
 
 from mesos_actor.protocol.messages.registry import (
@@ -17,9 +19,9 @@ from mesos_actor.raft.registry_records import Applied, RegistryState
 def rewrite_records(state: RegistryState, _cluster: ClusterRecord, command: RewriteRecords) -> Applied:
     """Set and delete the records. No limit applies, because the command repeats what the registry has once done."""
     for key in command.removed:
-        record = state.known(*read_key(key))
-        if record is not None:
-            state.drop(record)
+        with contextlib.suppress(KeyError):  # no record has such a key
+            if record := state.known(*read_key(key)):
+                state.drop(record)
 
     records = tuple(_with_kept_chunks(state, record, command) for record in command.records)
     for record in records:

@@ -33,6 +33,7 @@ from mesos_actor.protocol.messages.registry import (
     WeightRecord,
 )
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
+from mesos_actor.protocol.releases import THIS
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import backup as backup_module
 from mesos_actor.raft.backup import Backup, decode_backup, digest, encode_backup
@@ -90,7 +91,7 @@ def test_a_registry_round_trips_through_a_backup(records: Records, index: int, t
     backup = decode_backup(written)
 
     cluster_id = records[0].cluster_id  # type: ignore[union-attr]
-    assert backup == Backup(cluster_id, index, Term(term), now_us, records, digest(backup))
+    assert backup == Backup(cluster_id, index, Term(term), now_us, records, digest(backup), written_by=str(THIS))
     assert encode_backup(backup.records, backup.index, backup.term, backup.exported_us) == written
     assert RegistryState.load(backup.records).records() == records
 

@@ -128,7 +128,8 @@ def test_processes_that_make_the_users_key_at_once_agree(tmp_path: Path) -> None
         secrets = pool.map(_make_user_key, [str(tmp_path / "keys")] * 16, chunksize=1)
 
     assert len(set(secrets)) == 1
-    assert sorted(path.name for path in (tmp_path / "keys").iterdir()) == ["authorized", "cluster.key", "cluster.pub"]
+    files = sorted(path.name for path in (tmp_path / "keys").iterdir())
+    assert files == ["authorized", "cluster.key", "cluster.pub", "format"]
 
 
 def test_an_executors_key_is_its_containers_and_the_clusters(tmp_path: Path) -> None:

@@ -33,7 +33,8 @@ from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
-from mesos_actor.protocol.messages.values import Demand, InstanceCapacity, Task
+from mesos_actor.protocol.messages.scheduler import InstanceCapacity
+from mesos_actor.protocol.messages.values import Demand, Task
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.resources.ranges import Ranges
 

@@ -21,7 +21,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.role_tree import RoleTree
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds
 from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.values import InstanceCapacity
+from mesos_actor.protocol.messages.scheduler import InstanceCapacity
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.resources.ranges import Ranges

@@ -20,7 +20,7 @@ from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry, TaskEntry
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import FrameworkId, TaskId, is_sidecar
-from mesos_actor.protocol.messages.values import InstanceCapacity
+from mesos_actor.protocol.messages.scheduler import InstanceCapacity
 from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
 from mesos_actor.protocol.task_state import TaskState
 

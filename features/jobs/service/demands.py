@@ -20,7 +20,8 @@ from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.state import Missing
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.protocol.ids import AgentId, Role, TaskId
-from mesos_actor.protocol.messages.values import Demand, InstanceCapacity
+from mesos_actor.protocol.messages.scheduler import InstanceCapacity
+from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Resources, port_resources
 
 MAX_DEMAND_HOMES = 10

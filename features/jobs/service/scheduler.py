@@ -46,8 +46,14 @@ from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.containers import SampleJob
 from mesos_actor.protocol.messages.hosts import EVERY_HOST, InverseOffer
 from mesos_actor.protocol.messages.jobs import PARENT_LABEL
-from mesos_actor.protocol.messages.scheduler import IDENTITIES_LABEL, Identities, Instruction, OperationResult
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, InstanceCapacity, Launch, Offer, Status
+from mesos_actor.protocol.messages.scheduler import (
+    IDENTITIES_LABEL,
+    Identities,
+    InstanceCapacity,
+    Instruction,
+    OperationResult,
+)
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
 from mesos_actor.protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from mesos_actor.protocol.validation.workdirs import workdir_labels
 

@@ -3,7 +3,6 @@
 Names and meanings follow Mesos' include/mesos/v1/mesos.proto unless noted. A name ends with its unit.
 """
 
-from mesos_actor.protocol.messages.values.capacity import InstanceCapacity
 from mesos_actor.protocol.messages.values.commands import Command, DirectOutput, OutputFile, SecretUse, Template, Uri
 from mesos_actor.protocol.messages.values.containers import (
     NO_LIMITS,
@@ -87,7 +86,6 @@ __all__ = [
     "FrameworkInfo",
     "GroupVolume",
     "HugePages",
-    "InstanceCapacity",
     "InstanceEnd",
     "Launch",
     "LimitWarning",

@@ -4,7 +4,7 @@
 2. Before the run, a real process sends the code (features/calls/shell/python_executor.py), and the simulator only
    remembers the class. Either way the result is an `ExecutorInfo`, whose id changes with the code.
 3. The framework subscribes with a label that names those ids. The leader ends the idle executors that the label no
-   longer names (features/calls/outdated_executors.py).
+   longer names (features/workers/outdated_executors.py).
 """
 
 from __future__ import annotations

@@ -11,6 +11,7 @@ A feature is pure, like `actors/`, except for its `shell/`. It may import the fe
     page          the web page
     mesos_api     Apache Mesos' HTTP APIs and native drivers
     job_client    submits jobs, waits for them and fetches their results, for the command line and for Python
+    workers       Python processes for a program: their environment, the program's code and state, and large values
     calls         `ClusterExecutor`: Python functions
     user_actors   `Actor`: users' own actors
     commands      `Commands`: single commands as futures

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from mesos_actor.features.calls.outdated_executors import OutdatedExecutors
 from mesos_actor.features.history.ended_jobs import EndedJobs
 from mesos_actor.features.history.recorder import Recorder
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
@@ -18,6 +17,7 @@ from mesos_actor.features.results.access import ResultsAccess
 from mesos_actor.features.results.workdirs import Workdirs
 from mesos_actor.features.slurm.query import JobQuery
 from mesos_actor.features.slurm.trial import TrialQuery
+from mesos_actor.features.workers.outdated_executors import OutdatedExecutors
 
 MASTER_EXTENSIONS: tuple[type, ...] = (
     SchedulerProcesses,

@@ -2,7 +2,7 @@
 module: masters of other releases use its name in the commands that agents run.
 """
 
-from mesos_actor.features.calls.shell.bootstrap import enter
+from mesos_actor.features.workers.shell.bootstrap import enter
 
 if __name__ == "__main__":
     enter("mesos_actor.actor_worker")

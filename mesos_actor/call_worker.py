@@ -5,7 +5,7 @@ module: clients of other releases use its name in the commands that agents run.
 from pathlib import Path
 
 from mesos_actor.features.calls.shell.begun_file import create_begun_file
-from mesos_actor.features.calls.shell.bootstrap import enter
+from mesos_actor.features.workers.shell.bootstrap import enter
 
 if __name__ == "__main__":
     enter("mesos_actor.call_worker")

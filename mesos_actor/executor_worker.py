@@ -2,12 +2,12 @@
 schedulers of other releases use its name in the commands that agents run.
 """
 
-from mesos_actor.features.calls.shell.bootstrap import enter
+from mesos_actor.features.workers.shell.bootstrap import enter
 
 if __name__ == "__main__":
     enter("mesos_actor.executor_worker", sends_progress=False)  # all messages to the scheduler are the author's
 
     # Only now, because `enter` may execute another interpreter.
-    from mesos_actor.features.calls.shell.executor_worker import main
+    from mesos_actor.features.workers.shell.executor_worker import main
 
     main()

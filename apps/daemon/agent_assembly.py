@@ -330,6 +330,6 @@ def _free_images(work_dir: Path, missing_bytes: int) -> bool:
 
 
 def _free_environments(work_dir: Path, missing_bytes: int) -> bool:
-    from mesos_actor.features.calls.shell.eviction import free_environments
+    from mesos_actor.features.workers.shell.eviction import free_environments
 
     return free_environments(work_dir, missing_bytes)

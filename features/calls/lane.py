@@ -7,12 +7,13 @@ be lost, repeated or reordered, because each frame states absolute positions. Ca
 
 from __future__ import annotations
 
-import hashlib
 from collections import deque
 from itertools import islice
 from typing import Annotated, Generic, Protocol, TypeVar
 
 import msgspec
+
+from mesos_actor.features.workers.values import Position
 
 MAX_WINDOW_CALLS = 256
 """Limit on the calls of one lane task that were sent and have no result yet."""
@@ -25,7 +26,6 @@ MAX_FRAME_BYTES = 2 * MAX_WINDOW_BYTES
 
 Payload = tuple[bytes, bytes]
 """A call's function and arguments. An empty function means that of the lane task's previous call."""
-Position = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
 class Request(msgspec.Struct, array_like=True, frozen=True):
@@ -291,8 +291,3 @@ class Receiver:
         piece = self._runner.read(offset_bytes, PIECE_BYTES)
         self._sent_bytes += len(piece)
         return Reply(self._task_id, self._received, offset_bytes, piece, self._returned_from)
-
-
-def digest_of(code: bytes) -> str:
-    """Return the name under which a program's code is sent and cached."""
-    return hashlib.sha256(code).hexdigest()[:32]

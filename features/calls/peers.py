@@ -13,8 +13,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from mesos_actor.features.calls.inbox import MISSING, Inbox, Source, Undelivered
-from mesos_actor.features.calls.values import Answer, Holder, Manifest, Question
+from mesos_actor.features.workers.inbox import MISSING, Inbox, Source, Undelivered
+from mesos_actor.features.workers.values import Answer, Holder, Manifest, Question
 
 MAX_HOLDERS = 8
 """The most workers from which one call reads at a time."""

@@ -14,7 +14,6 @@ from typing import Protocol
 
 import msgspec
 
-from mesos_actor.features.calls.values import MAX_VALUE_BYTES, Outbox, Parcel
 from mesos_actor.features.user_actors.frames import (
     BATCH_BYTES,
     MAX_NAMES,
@@ -29,6 +28,7 @@ from mesos_actor.features.user_actors.frames import (
     encode,
     joined,
 )
+from mesos_actor.features.workers.values import MAX_VALUE_BYTES, Outbox, Parcel
 
 TICK_S = 0.05
 """The interval of `on_tick` while the caller is busy."""

@@ -13,7 +13,6 @@ import msgspec
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.callbacks import CallbackActor, CallbackHost, Callbacks
 from mesos_actor.actors.leader_search import LeaderSearch
-from mesos_actor.features.calls.values import Manifest, Parcel
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.user_actors.caller import IDLE_S, TICK_S, Call, Caller, Dialer
 from mesos_actor.features.user_actors.directory import HEARTBEAT_S
@@ -28,6 +27,7 @@ from mesos_actor.features.user_actors.frames import (
     SupervisorRequest,
 )
 from mesos_actor.features.user_actors.supervisor import ActorSupervisor, NamespaceSpec
+from mesos_actor.features.workers.values import Manifest, Parcel
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.backoff import Repeats
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable

@@ -13,8 +13,6 @@ import msgspec
 
 from mesos_actor.actors.callback_names import check_callbacks
 from mesos_actor.actors.framework_parts.absence import leaving_text
-from mesos_actor.features.calls.environment import Environment, surroundings_of
-from mesos_actor.features.calls.values import Handle, Outbox, Parcel
 from mesos_actor.features.jobs.specs.front_ends import ACTORS
 from mesos_actor.features.jobs.specs.options import (
     STAND_IN,
@@ -40,6 +38,8 @@ from mesos_actor.features.user_actors.frames import (
     Outcome,
     Spec,
 )
+from mesos_actor.features.workers.environment import Environment, surroundings_of
+from mesos_actor.features.workers.values import Handle, Outbox, Parcel
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
 from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 

@@ -17,8 +17,12 @@ import msgspec
 import msgspec.inspect
 from msgspec.msgpack import Decoder, Encoder, Ext
 
-from mesos_actor.features.calls.inbox import Store
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.user_actors.api import Actor, Group, Handler, Ref, Sender, checked_name, error_of
+from mesos_actor.features.user_actors.frames import MANIFEST, MAX_RECORD_BYTES, Outcome, encode
+from mesos_actor.features.user_actors.state import StoredValue
+from mesos_actor.features.user_actors.value_types import NATIVE, TEXT_TYPES, Layout, flatten, restore
+from mesos_actor.features.workers.inbox import Store
+from mesos_actor.features.workers.values import (
     INLINE_BYTES,
     MAX_VALUE_BYTES,
     MIN_BUFFER_BYTES,
@@ -29,10 +33,6 @@ from mesos_actor.features.calls.values import (
     Packer,
     Parcel,
 )
-from mesos_actor.features.user_actors.api import Actor, Group, Handler, Ref, Sender, checked_name, error_of
-from mesos_actor.features.user_actors.frames import MANIFEST, MAX_RECORD_BYTES, Outcome, encode
-from mesos_actor.features.user_actors.state import StoredValue
-from mesos_actor.features.user_actors.value_types import NATIVE, TEXT_TYPES, Layout, flatten, restore
 from mesos_actor.protocol.errors import InvalidInput
 
 MAX_CACHED = 1_024

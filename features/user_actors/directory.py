@@ -15,11 +15,10 @@ import msgspec
 
 from mesos_actor._version import __version__
 from mesos_actor.actors.constraints import parse_constraint
-from mesos_actor.features.calls.environment import Environment, image_hint, with_modules
-from mesos_actor.features.calls.lane import digest_of
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.frames import TENURE_S, ActorInfo, LaneAddress, Location, Spec, encode
 from mesos_actor.features.user_actors.state import record_bytes
+from mesos_actor.features.workers.environment import Environment, digest_of, image_hint, with_modules
 from mesos_actor.protocol.durations import rounded_up
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.messages.values import Command

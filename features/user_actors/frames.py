@@ -8,8 +8,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from mesos_actor.features.calls.lane import Position
-from mesos_actor.features.calls.values import Answer, Question
+from mesos_actor.features.workers.values import Answer, Position, Question
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources

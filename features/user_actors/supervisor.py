@@ -14,11 +14,11 @@ import msgspec
 from mesos_actor._version import __version__
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import first_unmet, parse_constraint, with_constraints
-from mesos_actor.features.calls.environment import BUILDING, Environment, with_modules
 from mesos_actor.features.jobs.service.instances import is_over
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.directory import Directory, Entry
 from mesos_actor.features.user_actors.frames import Assignment, Name, encode
+from mesos_actor.features.workers.environment import BUILDING, Environment, with_modules
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES

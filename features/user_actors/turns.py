@@ -17,8 +17,6 @@ from typing import Any, Protocol
 import msgspec
 
 from mesos_actor.actors.callbacks import MAX_DELAY_S
-from mesos_actor.features.calls.inbox import Inbox, Source
-from mesos_actor.features.calls.values import Manifest, Outbox, Question, size_of
 from mesos_actor.features.user_actors.api import (
     Actor,
     DeadLetter,
@@ -58,6 +56,8 @@ from mesos_actor.features.user_actors.frames import (
     encode,
 )
 from mesos_actor.features.user_actors.state import DurableState
+from mesos_actor.features.workers.inbox import Inbox, Source
+from mesos_actor.features.workers.values import Manifest, Outbox, Question, size_of
 from mesos_actor.protocol.errors import InvalidInput, LocalError
 from mesos_actor.protocol.flow import Flow
 

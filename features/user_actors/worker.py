@@ -19,7 +19,6 @@ from typing import Any, Protocol
 import msgspec
 
 from mesos_actor.actors.executor import Executor
-from mesos_actor.features.calls.inbox import Inbox, Store
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.api import Actor
 from mesos_actor.features.user_actors.caller import TICK_S, Call, Caller, Dialer
@@ -34,6 +33,7 @@ from mesos_actor.features.user_actors.frames import (
 )
 from mesos_actor.features.user_actors.state import DurableState
 from mesos_actor.features.user_actors.turns import Mailbox, Turns
+from mesos_actor.features.workers.inbox import Inbox, Store
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState

@@ -12,10 +12,7 @@ from functools import partial
 from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.features.calls.shell.outbox import BlockTable
 from mesos_actor.features.calls.shell.pickling import put
-from mesos_actor.features.calls.shell.store import MemoryStore
-from mesos_actor.features.calls.values import Handle
 from mesos_actor.features.user_actors.api import Actor, Handler, Ref, error_of
 from mesos_actor.features.user_actors.caller import Call
 from mesos_actor.features.user_actors.client import Client, ClientActor, ClientCallbacks
@@ -26,6 +23,9 @@ from mesos_actor.features.user_actors.shell.threads import make_array
 from mesos_actor.features.user_actors.supervisor import WORKER, NamespaceSpec
 from mesos_actor.features.user_actors.turns import Promise
 from mesos_actor.features.user_actors.worker import ActorExecutor, Observer, Worker
+from mesos_actor.features.workers.shell.outbox import BlockTable
+from mesos_actor.features.workers.shell.store import MemoryStore
+from mesos_actor.features.workers.values import Handle
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, Node, Principal, address, local, node_of
 from mesos_actor.protocol.messages.base import Message

@@ -30,8 +30,9 @@ from mesos_actor.actors.master_parts.problems.problem import Problem
 from mesos_actor.apps.cli.app import command_tree
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.daemon import config
-from mesos_actor.features.calls import lane, values
-from mesos_actor.features.calls.shell import arrays, pickling, results, unpickling, wire
+from mesos_actor.features.calls import lane
+from mesos_actor.features.calls.shell import pickling, results, wire
+from mesos_actor.features.calls.shell import unpickling as former_unpickling
 from mesos_actor.features.history import job_rows
 from mesos_actor.features.job_client.shell.output_plan import OutputPlan
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
@@ -59,6 +60,8 @@ from mesos_actor.features.user_actors.directory import Entry
 from mesos_actor.features.user_actors.shell.cluster import _Portable
 from mesos_actor.features.user_actors.state import _Receipts
 from mesos_actor.features.user_actors.supervisor import NamespaceSpec
+from mesos_actor.features.workers import values
+from mesos_actor.features.workers.shell import arrays, unpickling
 from mesos_actor.isolation.devices.selection import _Bindings
 from mesos_actor.isolation.disk.isolator import DiskRecord
 from mesos_actor.isolation.images import store
@@ -339,6 +342,7 @@ def library_names() -> Iterator[Member]:
     for value in (*public, *raised, *PICKLED):
         if (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__.startswith("mesos_actor"):
             yield value.__module__, value.__qualname__, [OPTIONAL]
+    yield from ((former_unpickling.__name__, name, [OPTIONAL]) for name in former_unpickling.__all__)
     for value in PICKLED:
         yield from parameters(f"{value.__qualname__}()", value)
 

@@ -19,7 +19,7 @@ STORED = "stored records or running launchers have only the text, which therefor
 CODE = "the value is a code, and no sentence"
 EXCEPTIONS = {
     "actors/agent.py": (1, WORDING),
-    "features/calls/shell/building.py": (2, FOREIGN),
+    "features/workers/shell/building.py": (2, FOREIGN),
     "features/commands/reads.py": (1, CODE),
     "features/history/shell/port.py": (1, FOREIGN),
     "features/job_client/shell/job_file.py": (2, FOREIGN),

@@ -23,14 +23,11 @@ from typing import Any, ParamSpec, TypeVar, Unpack
 import msgspec
 
 from mesos_actor.actors.framework_parts.absence import leaving_text
-from mesos_actor.features.calls.environment import surroundings_of
 from mesos_actor.features.calls.lane import MAX_FRAME_BYTES
 from mesos_actor.features.calls.shell.begun_file import BEGUN
 from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.environments import describe_environment, working_directory
 from mesos_actor.features.calls.shell.framework import CallableFramework
 from mesos_actor.features.calls.shell.futures import TERMINATION_GRACE_S, CallFuture, Calls
-from mesos_actor.features.calls.shell.module_store import StoredModules, send_in_thread
 from mesos_actor.features.calls.shell.pickling import (
     FunctionCache,
     PickleCall,
@@ -40,11 +37,14 @@ from mesos_actor.features.calls.shell.pickling import (
 )
 from mesos_actor.features.calls.shell.results import RemoteError, RemoteTraceback, WorkerLost
 from mesos_actor.features.calls.shell.wire import RESULTS, WorkerSettings
-from mesos_actor.features.calls.values import SEED_BYTES, Keeping
 from mesos_actor.features.job_client.shell.programs import TIMEOUT_S, ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
 from mesos_actor.features.jobs.specs.front_ends import CALLS
 from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed
+from mesos_actor.features.workers.environment import surroundings_of
+from mesos_actor.features.workers.shell.environments import describe_environment, working_directory
+from mesos_actor.features.workers.shell.module_store import StoredModules, send_in_thread
+from mesos_actor.features.workers.values import SEED_BYTES, Keeping
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput, Unavailable

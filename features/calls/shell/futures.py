@@ -34,11 +34,9 @@ from mesos_actor.features.calls.shell.framework import (
     Submitted,
     Terminate,
 )
-from mesos_actor.features.calls.shell.outbox import own_boot_id
 from mesos_actor.features.calls.shell.pickling import snapshot_of, with_inputs
 from mesos_actor.features.calls.shell.results import InitializerFailed, WorkerLost, opened
 from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
-from mesos_actor.features.calls.shell.unpickling import map_file
 from mesos_actor.features.calls.shell.wire import (
     ENDED,
     FAILURE,
@@ -49,7 +47,9 @@ from mesos_actor.features.calls.shell.wire import (
     framed,
     read_framed,
 )
-from mesos_actor.features.calls.values import Handle, Part
+from mesos_actor.features.workers.shell.outbox import own_boot_id
+from mesos_actor.features.workers.shell.unpickling import map_file
+from mesos_actor.features.workers.values import Handle, Part
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.client_thread import ClientThread
 from mesos_actor.runtime.logs import Log

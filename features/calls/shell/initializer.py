@@ -12,10 +12,10 @@ from functools import partial
 from types import CodeType, FunctionType
 from typing import Any, BinaryIO
 
-from mesos_actor.features.calls.shell.code_pickler import SCRIPT_MARK
 from mesos_actor.features.calls.shell.results import InitializerFailed
-from mesos_actor.features.calls.shell.unpickling import unpickle
-from mesos_actor.features.calls.values import Manifest, Part
+from mesos_actor.features.workers.shell.code_pickler import SCRIPT_MARK
+from mesos_actor.features.workers.shell.unpickling import unpickle
+from mesos_actor.features.workers.values import Manifest, Part
 
 
 class Initialized:

@@ -12,11 +12,11 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.features.calls.inbox import LOOK_AGAIN_S, no_space_text
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.pickling import pickled_in_parts
-from mesos_actor.features.calls.shell.store import HostStore
-from mesos_actor.features.calls.values import MAX_PARTS, Block, Keeping, Part, size_of
+from mesos_actor.features.workers.inbox import LOOK_AGAIN_S, no_space_text
+from mesos_actor.features.workers.shell.store import HostStore
+from mesos_actor.features.workers.values import MAX_PARTS, Block, Keeping, Part, size_of
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import InvalidInput
 

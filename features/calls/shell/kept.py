@@ -24,7 +24,7 @@ from mesos_actor.features.calls.peers import Unfetched
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.state import Call, Submitter, Worker
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.workers.values import (
     MAX_VALUE_BYTES,
     Block,
     Handle,

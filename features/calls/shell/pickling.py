@@ -18,14 +18,14 @@ from typing import Any, NamedTuple, TypeVar
 import cloudpickle
 
 from mesos_actor.actors.callback_names import names_in
-from mesos_actor.features.calls.shell.code_pickler import CodePickler
 from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.handles import ClusterHandle
-from mesos_actor.features.calls.shell.modules import OwnModules
-from mesos_actor.features.calls.shell.outbox import OUTBOX
-from mesos_actor.features.calls.shell.unpickling import resolve_call, resolve_handle, resolve_input
 from mesos_actor.features.calls.shell.wire import SCALARS
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.workers.shell.code_pickler import CodePickler
+from mesos_actor.features.workers.shell.handles import ClusterHandle
+from mesos_actor.features.workers.shell.modules import OwnModules
+from mesos_actor.features.workers.shell.outbox import OUTBOX
+from mesos_actor.features.workers.shell.unpickling import resolve_call, resolve_handle, resolve_input
+from mesos_actor.features.workers.values import (
     INLINE_BYTES,
     MIN_BUFFER_BYTES,
     PART_BYTES,

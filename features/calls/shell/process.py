@@ -28,12 +28,8 @@ import msgspec
 from mesos_actor.features.calls.lane import STARTED, Payload, entry_end
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES, begun_line
-from mesos_actor.features.calls.shell.bootstrap import add_user_folders
-from mesos_actor.features.calls.shell.handles import UNFINISHED
 from mesos_actor.features.calls.shell.initializer import Initialized
-from mesos_actor.features.calls.shell.output import print_by_line
 from mesos_actor.features.calls.shell.results import raised, returned, short_result
-from mesos_actor.features.calls.shell.unpickling import map_part, unpickle
 from mesos_actor.features.calls.shell.wire import (
     CallData,
     WorkerSettings,
@@ -42,7 +38,11 @@ from mesos_actor.features.calls.shell.wire import (
     read_framed,
     result_name,
 )
-from mesos_actor.features.calls.values import Manifest
+from mesos_actor.features.workers.shell.bootstrap import add_user_folders
+from mesos_actor.features.workers.shell.handles import UNFINISHED
+from mesos_actor.features.workers.shell.output import print_by_line
+from mesos_actor.features.workers.shell.unpickling import map_part, unpickle
+from mesos_actor.features.workers.values import Manifest
 
 _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])

@@ -9,7 +9,7 @@ import msgspec
 
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.wire import ENDED, FileNote, LaneAddress
-from mesos_actor.features.calls.values import Part
+from mesos_actor.features.workers.values import Part
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.values import ExecutorInfo, Status

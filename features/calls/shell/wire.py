@@ -6,7 +6,7 @@ import os
 
 import msgspec
 
-from mesos_actor.features.calls.values import INLINE_BYTES, MAX_VALUE_BYTES, Holder, Keeping, Manifest
+from mesos_actor.features.workers.values import INLINE_BYTES, MAX_VALUE_BYTES, Holder, Keeping, Manifest
 
 HEADER_BYTES = 4
 """The width of the length prefix of a message on a lane task's stream socket."""

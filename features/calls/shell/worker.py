@@ -27,7 +27,6 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesos_actor.actors.executor import Executor
-from mesos_actor.features.calls.inbox import Inbox, Source
 from mesos_actor.features.calls.lane import (
     MAX_FRAME_BYTES,
     MAX_WINDOW_CALLS,
@@ -40,12 +39,8 @@ from mesos_actor.features.calls.lane import (
 from mesos_actor.features.calls.peers import PeerFrame, Peers, Unfetched
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES, begun_line, create_begun_file
-from mesos_actor.features.calls.shell.bootstrap import problems
-from mesos_actor.features.calls.shell.output import OutputTail
 from mesos_actor.features.calls.shell.process import Setup
 from mesos_actor.features.calls.shell.results import raised
-from mesos_actor.features.calls.shell.store import HostStore
-from mesos_actor.features.calls.shell.unpacking import unpack_modules
 from mesos_actor.features.calls.shell.wire import (
     CallData,
     LaneAddress,
@@ -53,7 +48,12 @@ from mesos_actor.features.calls.shell.wire import (
     channel_name,
     framed,
 )
-from mesos_actor.features.calls.values import Answer, Manifest, Question, Read
+from mesos_actor.features.workers.inbox import Inbox, Source
+from mesos_actor.features.workers.shell.bootstrap import problems
+from mesos_actor.features.workers.shell.output import OutputTail
+from mesos_actor.features.workers.shell.store import HostStore
+from mesos_actor.features.workers.shell.unpacking import unpack_modules
+from mesos_actor.features.workers.values import Answer, Manifest, Question, Read
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.memory_use import read_process_memory
 from mesos_actor.isolation.portable_calls import pidfd_open

@@ -15,13 +15,6 @@ from typing import Any, Unpack
 from weakref import WeakValueDictionary
 
 from mesos_actor.actors.callbacks import StopRequest
-from mesos_actor.features.calls.environment import Environment, surroundings_of
-from mesos_actor.features.calls.lane import digest_of
-from mesos_actor.features.calls.shell.environments import describe_environment, working_directory
-from mesos_actor.features.calls.shell.handles import UNFINISHED, ClusterHandle
-from mesos_actor.features.calls.shell.module_store import RENEW_S, store_modules
-from mesos_actor.features.calls.shell.modules import OwnModules
-from mesos_actor.features.calls.shell.output import ActorOutput
 from mesos_actor.features.job_client.shell.programs import ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
 from mesos_actor.features.jobs.specs.front_ends import ACTORS
@@ -34,6 +27,12 @@ from mesos_actor.features.user_actors.frames import Outcome, Stop
 from mesos_actor.features.user_actors.shell.links import WorkerLinks
 from mesos_actor.features.user_actors.shell.threaded import ThreadedCluster
 from mesos_actor.features.user_actors.supervisor import NamespaceSpec
+from mesos_actor.features.workers.environment import Environment, digest_of, surroundings_of
+from mesos_actor.features.workers.shell.environments import describe_environment, working_directory
+from mesos_actor.features.workers.shell.handles import UNFINISHED, ClusterHandle
+from mesos_actor.features.workers.shell.module_store import RENEW_S, store_modules
+from mesos_actor.features.workers.shell.modules import OwnModules
+from mesos_actor.features.workers.shell.output import ActorOutput
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.config_values import name_of

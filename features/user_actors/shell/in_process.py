@@ -7,7 +7,6 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from mesos_actor.features.calls.shell.store import MemoryStore
 from mesos_actor.features.user_actors.api import Actor
 from mesos_actor.features.user_actors.client import Client, OnAnswer
 from mesos_actor.features.user_actors.cluster import ClassTable, Packed
@@ -16,6 +15,7 @@ from mesos_actor.features.user_actors.frames import Assignment, Delegate, FromWo
 from mesos_actor.features.user_actors.shell.threaded import ThreadedCluster
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.worker import Worker
+from mesos_actor.features.workers.shell.store import MemoryStore
 from mesos_actor.protocol.errors import InvalidInput, LocalError, Unavailable
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from mesos_actor.features.calls.shell.outbox import OUTBOX
 from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, LaneAddress
+from mesos_actor.features.workers.shell.outbox import OUTBOX
 from mesos_actor.transport.lane import MAX_SHARED_FRAMES, LaneDialer
 from mesos_actor.transport.routing.routes import Routes
 

@@ -16,10 +16,10 @@ from typing import Any
 import cloudpickle
 import msgspec
 
-from mesos_actor.features.calls.shell.code_pickler import CodePickler
-from mesos_actor.features.calls.shell.modules import is_installed
 from mesos_actor.features.user_actors.api import Actor, Ref
 from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES, Code
+from mesos_actor.features.workers.shell.code_pickler import CodePickler
+from mesos_actor.features.workers.shell.modules import is_installed
 from mesos_actor.protocol.errors import InvalidInput
 
 _NAMES = re.compile(r"[^\W\d]\w*").findall

@@ -13,14 +13,14 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
-from mesos_actor.features.calls.shell.outbox import OUTBOX
-from mesos_actor.features.calls.values import Handle
 from mesos_actor.features.user_actors.api import Handler
 from mesos_actor.features.user_actors.caller import Call
 from mesos_actor.features.user_actors.client import Client, OnAnswer
 from mesos_actor.features.user_actors.cluster import BaseCluster
 from mesos_actor.features.user_actors.frames import Location, Outcome
 from mesos_actor.features.user_actors.shell.threads import make_array
+from mesos_actor.features.workers.shell.outbox import OUTBOX
+from mesos_actor.features.workers.values import Handle
 from mesos_actor.protocol.errors import LocalError, MesosActorError
 from mesos_actor.runtime.client_thread import ClientThread
 from mesos_actor.runtime.logs import Log, ProgramLog

@@ -12,8 +12,8 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
-from mesos_actor.features.calls.shell.outbox import OUTBOX
 from mesos_actor.features.user_actors.worker import Worker
+from mesos_actor.features.workers.shell.outbox import OUTBOX
 
 
 def make_array(dtype: str, shape: tuple[int, ...], data: bytes | memoryview) -> Any:

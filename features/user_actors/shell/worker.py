@@ -17,15 +17,15 @@ from types import FunctionType, ModuleType
 import msgspec
 import zmq
 
-from mesos_actor.features.calls.shell.bootstrap import add_user_folders, missing_module_hint, problems
-from mesos_actor.features.calls.shell.output import NO_CWD, OutputTail, print_by_line
-from mesos_actor.features.calls.shell.store import HostStore
-from mesos_actor.features.calls.shell.unpacking import unpack_modules
 from mesos_actor.features.user_actors.api import Actor
 from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
 from mesos_actor.features.user_actors.shell.links import WorkerLinks
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.worker import ActorExecutor, Worker
+from mesos_actor.features.workers.shell.bootstrap import add_user_folders, missing_module_hint, problems
+from mesos_actor.features.workers.shell.output import NO_CWD, OutputTail, print_by_line
+from mesos_actor.features.workers.shell.store import HostStore
+from mesos_actor.features.workers.shell.unpacking import unpack_modules
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import ConfigError, LocalError
 from mesos_actor.protocol.ids import Address

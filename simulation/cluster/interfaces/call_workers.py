@@ -18,7 +18,6 @@ from typing import Any
 from msgspec.msgpack import decode, encode
 
 from mesos_actor.actors.executor import Executor, ExecutorActor
-from mesos_actor.features.calls.inbox import Inbox, Source
 from mesos_actor.features.calls.lane import (
     MAX_FRAME_BYTES,
     OVERDUE_S,
@@ -35,8 +34,9 @@ from mesos_actor.features.calls.shell.begun_file import BEGUN, begun_line
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.framework import CallableFramework, Cancelled, Closing, Submitted, Terminate
 from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
-from mesos_actor.features.calls.shell.store import MemoryStore
-from mesos_actor.features.calls.values import SEED_BYTES, Answer, Handle, Keeping, Manifest, Parcel, Part, Read
+from mesos_actor.features.workers.inbox import Inbox, Source
+from mesos_actor.features.workers.shell.store import MemoryStore
+from mesos_actor.features.workers.values import SEED_BYTES, Answer, Handle, Keeping, Manifest, Parcel, Part, Read
 from mesos_actor.protocol.ids import ExecutorId, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import Update

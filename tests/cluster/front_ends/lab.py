@@ -24,7 +24,7 @@ from mesos_actor.runtime.store import connect_to_read
 from mesos_actor.transport.codec import decode_record
 from tests.cluster.members import UNIX_USER, invite
 from tests.cluster.real_cluster import FIRST_PORT, H2_PORTS, MESOS_ACTOR, ROOT, Cluster, until
-from tests.features.calls.shell.wheels import write_wheel
+from tests.features.workers.shell.wheels import write_wheel
 from tests.isolation.images.fake_registry import Registry
 from tests.isolation.images.image_files import archive, blobs_of, link, member
 

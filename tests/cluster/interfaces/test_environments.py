@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell.caches import directory_of
+from mesos_actor.features.workers.shell.caches import directory_of
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
-from tests.features.calls.shell.wheels import write_project, write_wheel
+from tests.features.workers.shell.wheels import write_project, write_wheel
 
 CALL = """
 import json, sys, mesos_actor

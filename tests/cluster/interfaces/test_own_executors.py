@@ -16,7 +16,7 @@ import pytest
 
 from tests.cluster.members import become_member
 from tests.cluster.real_cluster import LIMIT_S, ROOT, Cluster, until
-from tests.features.calls.shell.wheels import write_wheel
+from tests.features.workers.shell.wheels import write_wheel
 
 EXAMPLE = ROOT / "examples/mapreduce"
 ONE_TASK = """

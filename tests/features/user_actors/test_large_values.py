@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from mesos_actor import Actor, InProcessCluster, Ref, Rejected
-from mesos_actor.features.calls.shell.store import MemoryStore
-from mesos_actor.features.calls.values import Part
+from mesos_actor.features.workers.shell.store import MemoryStore
+from mesos_actor.features.workers.values import Part
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.simulation.world.plan import SeededPlan
 from mesos_actor.testing import Chances, cluster

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.cluster.separate_hosts import wait_until
-from tests.features.calls.shell.wheels import write_wheel
+from tests.features.workers.shell.wheels import write_wheel
 from tests.rig.checks import Claim
 from tests.rig.lab.layout import STORE_HOSTS
 from tests.rig.lab.routines import collect_numbers

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import mesos_actor
 from tests.cluster.separate_hosts import wait_until
-from tests.features.calls.shell.wheels import write_wheel
+from tests.features.workers.shell.wheels import write_wheel
 from tests.isolation.confinement.needs import BUSYBOX
 from tests.isolation.images.image_files import archive, docker_archive, link, member
 from tests.rig.lab.accounts import PAGE_ADDRESS

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell import modules
+from mesos_actor.features.workers.shell import modules
 
 HERE = Path(__file__).resolve().parent
 TESTS = HERE.parents[2]

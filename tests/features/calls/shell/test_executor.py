@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors import callbacks
-from mesos_actor.features.calls import values
 from mesos_actor.features.calls.shell.executor import ClusterExecutor, RemoteError, RemoteTraceback
 from mesos_actor.features.calls.shell.results import opened
 from mesos_actor.features.calls.shell.wire import VALUE
+from mesos_actor.features.workers import values
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.logs import MemoryLog
 from tests.features.calls.shell.instant_cluster import InstantCluster, Served, executor

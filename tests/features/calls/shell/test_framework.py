@@ -23,7 +23,6 @@ from mesos_actor.features.calls.shell.framework import (
     Deferred,
     Submitted,
 )
-from mesos_actor.features.calls.shell.module_store import MAX_ATTEMPTS, RENEW_S, ModulesSent, StoredModules
 from mesos_actor.features.calls.shell.pickling import put
 from mesos_actor.features.calls.shell.reads import MAX_READS
 from mesos_actor.features.calls.shell.wire import (
@@ -37,7 +36,8 @@ from mesos_actor.features.calls.shell.wire import (
     FileNote,
     LaneAddress,
 )
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.workers.shell.module_store import MAX_ATTEMPTS, RENEW_S, ModulesSent, StoredModules
+from mesos_actor.features.workers.values import (
     INLINE_BYTES,
     Data,
     Manifest,

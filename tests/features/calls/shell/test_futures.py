@@ -18,7 +18,7 @@ from mesos_actor.features.calls.shell import futures as call_futures
 from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.futures import OPENED_APART_BYTES, CallFuture, Calls
 from mesos_actor.features.calls.shell.wire import VALUE, FileNote, LaneAddress
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.workers.values import (
     Manifest,
     Parcel,
     Part,

@@ -20,7 +20,7 @@ from mesos_actor.features.calls.shell.framework import Closing
 from mesos_actor.features.calls.shell.futures import MAX_LOCAL_CALL_BYTES, Calls, LocalChannel
 from mesos_actor.features.calls.shell.state import UNREAD, Returned
 from mesos_actor.features.calls.shell.wire import ENDED, LaneAddress, channel_name, framed, read_framed
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.workers.values import (
     Manifest,
     Parcel,
 )

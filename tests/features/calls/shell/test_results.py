@@ -12,8 +12,8 @@ import pytest
 
 from mesos_actor.features.calls.shell import results
 from mesos_actor.features.calls.shell.results import RemoteTraceback, opened, raised, returned
-from mesos_actor.features.calls.shell.unpickling import HUGE_BYTES, map_file
 from mesos_actor.features.calls.shell.wire import WorkerSettings
+from mesos_actor.features.workers.shell.unpickling import HUGE_BYTES, map_file
 
 
 class Forwards(Exception):

@@ -21,16 +21,11 @@ import pytest
 
 from mesos_actor.actors.actor import Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
-from mesos_actor.features.calls import inbox
-from mesos_actor.features.calls.inbox import Inbox
 from mesos_actor.features.calls.lane import Request
-from mesos_actor.features.calls.shell import outbox, store
 from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.eviction import sweep_values
 from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer, put
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
-from mesos_actor.features.calls.shell.store import MemoryStore
 from mesos_actor.features.calls.shell.wire import (
     ENDED,
     FAILURE,
@@ -50,7 +45,12 @@ from mesos_actor.features.calls.shell.worker import (
     LaneServer,
     prepare,
 )
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.workers import inbox
+from mesos_actor.features.workers.inbox import Inbox
+from mesos_actor.features.workers.shell import outbox, store
+from mesos_actor.features.workers.shell.eviction import sweep_values
+from mesos_actor.features.workers.shell.store import MemoryStore
+from mesos_actor.features.workers.values import (
     Answer,
     Data,
     Manifest,

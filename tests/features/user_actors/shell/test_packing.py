@@ -16,7 +16,7 @@ from mesos_actor.features.user_actors.shell.worker import load
 SCRIPT = """
 from __future__ import annotations
 import dataclasses, pathlib, sys, msgspec, mesos_actor
-from mesos_actor.features.calls.shell.modules import OwnModules
+from mesos_actor.features.workers.shell.modules import OwnModules
 from mesos_actor.features.user_actors.shell.packing import pack
 from beside import Label
 

@@ -4,6 +4,7 @@ worker in it.
 
 from __future__ import annotations
 
+import hashlib
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
@@ -74,6 +75,11 @@ def with_modules(command: Command, workdir: str) -> Command:
     if workdir:
         uris += (Uri(WORKDIR_SCHEME + workdir, MODULES_FILE),)
     return replace(command, uris=uris)
+
+
+def digest_of(code: bytes) -> str:
+    """Return the name under which a program's code is sent and cached."""
+    return hashlib.sha256(code).hexdigest()[:32]
 
 
 def image_hint(image: str) -> str:

@@ -14,8 +14,8 @@ from functools import cache
 from typing import BinaryIO
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from mesos_actor.features.calls.shell.unpickling import HUGE_BYTES, allocate, has_ample_space, map_file
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.workers.shell.unpickling import HUGE_BYTES, allocate, has_ample_space, map_file
+from mesos_actor.features.workers.values import (
     DIGEST_BYTES,
     DIRECT_BYTES,
     Answer,
@@ -128,7 +128,7 @@ def _snapshot_in_file(data: bytes | memoryview) -> tuple[BinaryIO, memoryview] |
     if isinstance(data, bytes) or len(data) < HUGE_BYTES:
         return None
 
-    from mesos_actor.features.calls.shell.caches import cache_directory  # only Linux has what it imports
+    from mesos_actor.features.workers.shell.caches import cache_directory  # only Linux has what it imports
 
     with contextlib.suppress(OSError), contextlib.ExitStack() as on_error:
         directory = cache_directory("values")

@@ -38,6 +38,7 @@ SEED_BYTES = 10
 
 Digest = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
 Digests = Annotated[tuple[Digest, ...], Meta(max_length=MAX_PARTS)]
+Position = Annotated[int, Meta(ge=0, lt=1 << 62)]
 Offset = Annotated[int, Meta(ge=0, le=MAX_VALUE_BYTES)]
 
 

@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, PACKAGE
+from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE, PACKAGE
 
 DISK_SHARE = 10
 """The inverse of the share of a disk that a user's unused environments may add to the latest one. The same share bounds

@@ -21,11 +21,11 @@ import time
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.features.calls.shell.caches import cache_directory
-from mesos_actor.features.calls.shell.eviction import remove_links, sweep_values
-from mesos_actor.features.calls.shell.outbox import own_boot_id, unfinished_name
-from mesos_actor.features.calls.shell.unpickling import map_part, unpickle
-from mesos_actor.features.calls.values import Manifest, Part, Place, size_of
+from mesos_actor.features.workers.shell.caches import cache_directory
+from mesos_actor.features.workers.shell.eviction import remove_links, sweep_values
+from mesos_actor.features.workers.shell.outbox import own_boot_id, unfinished_name
+from mesos_actor.features.workers.shell.unpickling import map_part, unpickle
+from mesos_actor.features.workers.values import Manifest, Part, Place, size_of
 from mesos_actor.protocol import environment
 
 STALLED_S = 30.0

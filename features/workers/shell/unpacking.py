@@ -5,7 +5,7 @@ from __future__ import annotations
 import zipfile
 from pathlib import Path
 
-from mesos_actor.features.calls.environment import MODULES_FILE
+from mesos_actor.features.workers.environment import MODULES_FILE
 
 
 def unpack_modules(sandbox: Path) -> Path | None:

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell import modules as call_modules
-from mesos_actor.features.calls.shell.modules import OwnModules
+from mesos_actor.features.workers.shell import modules as call_modules
+from mesos_actor.features.workers.shell.modules import OwnModules
 from mesos_actor.protocol.errors import InvalidInput
 
 

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from mesos_actor.features.calls.environment import REQUIREMENTS_FILE, Environment
-from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, VERSION, fingerprint
-from mesos_actor.features.calls.shell.modules import target_records
 from mesos_actor.features.job_client.shell.requirements import OURS, Requirements, requirements_of
+from mesos_actor.features.workers.environment import REQUIREMENTS_FILE, Environment
+from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE, VERSION, fingerprint
+from mesos_actor.features.workers.shell.modules import target_records
 from mesos_actor.protocol.errors import InvalidInput
 
 if TYPE_CHECKING:

@@ -10,11 +10,11 @@ import traceback
 from pathlib import Path
 
 from mesos_actor.actors.executor import error_text
-from mesos_actor.features.calls.environment import CLASS_FILE
-from mesos_actor.features.calls.shell.bootstrap import add_user_folders, missing_module_hint, problems
-from mesos_actor.features.calls.shell.caches import VERSION
-from mesos_actor.features.calls.shell.output import print_by_line
-from mesos_actor.features.calls.shell.unpacking import unpack_modules
+from mesos_actor.features.workers.environment import CLASS_FILE
+from mesos_actor.features.workers.shell.bootstrap import add_user_folders, missing_module_hint, problems
+from mesos_actor.features.workers.shell.caches import VERSION
+from mesos_actor.features.workers.shell.output import print_by_line
+from mesos_actor.features.workers.shell.unpacking import unpack_modules
 from mesos_actor.runtime.session import run_executor
 
 

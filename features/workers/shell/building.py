@@ -22,8 +22,10 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from mesos_actor.actors.executor import Executor
-from mesos_actor.features.calls.environment import BUILDING, REQUIREMENTS_FILE, Environment
-from mesos_actor.features.calls.shell.caches import (
+from mesos_actor.features.job_client.shell.mirrors import Mirror, find_mirror, hide_passwords
+from mesos_actor.features.job_client.shell.requirements import PYLOCK, names_file, split_off_pypi, unpack_requirements
+from mesos_actor.features.workers.environment import BUILDING, REQUIREMENTS_FILE, Environment
+from mesos_actor.features.workers.shell.caches import (
     DESCRIPTION_FILE,
     PACKAGE,
     VERSION,
@@ -32,11 +34,9 @@ from mesos_actor.features.calls.shell.caches import (
     hold,
     split_description,
 )
-from mesos_actor.features.calls.shell.environments import describe_command_environment
-from mesos_actor.features.calls.shell.eviction import UV_CACHE, evict_environments, locked, measure_files
-from mesos_actor.features.calls.shell.power_cuts import writing_durably
-from mesos_actor.features.job_client.shell.mirrors import Mirror, find_mirror, hide_passwords
-from mesos_actor.features.job_client.shell.requirements import PYLOCK, names_file, split_off_pypi, unpack_requirements
+from mesos_actor.features.workers.shell.environments import describe_command_environment
+from mesos_actor.features.workers.shell.eviction import UV_CACHE, evict_environments, locked, measure_files
+from mesos_actor.features.workers.shell.power_cuts import writing_durably
 from mesos_actor.protocol.environment import SANDBOX
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import TaskId

@@ -10,7 +10,7 @@ import os
 import sys
 from pathlib import Path
 
-from mesos_actor.features.calls.shell.caches import (
+from mesos_actor.features.workers.shell.caches import (
     VERSION,
     activate,
     directory_of,
@@ -49,7 +49,7 @@ def enter(module: str, sends_progress: bool = True) -> None:
             if hold(directory) and not own_packages:
                 python = activate(directory)
             else:
-                from mesos_actor.features.calls.shell.building import build_as_executor
+                from mesos_actor.features.workers.shell.building import build_as_executor
 
                 python = build_as_executor(directory, description, own_packages, sends_progress)
         elif is_this_interpreter(python):

@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 from types import ModuleType
 
-from mesos_actor.features.calls.lane import digest_of
+from mesos_actor.features.workers.environment import digest_of
 from mesos_actor.protocol.errors import InvalidInput
 
 MAX_MODULES_BYTES = 16 << 20

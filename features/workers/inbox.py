@@ -23,7 +23,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from mesos_actor.features.calls.values import (
+from mesos_actor.features.workers.values import (
     DIRECT_BYTES,
     MAX_PARTS,
     Answer,

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell.bootstrap import enter
+from mesos_actor.features.workers.shell.bootstrap import enter
 
 
 @pytest.mark.parametrize("is_named", [False, True], ids=["the program's own", "python="])

@@ -14,7 +14,7 @@ from typing import Any
 
 import cloudpickle
 
-from mesos_actor.features.calls.shell.arrays import reduce_array
+from mesos_actor.features.workers.shell.arrays import reduce_array
 
 SCRIPT_MARK = "__mesos_actor_script__"
 """A key in the pickled globals of the functions of the submitter's script."""

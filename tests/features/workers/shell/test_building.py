@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell import building, eviction
-from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, directory_of
-from mesos_actor.features.calls.shell.environments import describe_environment
 from mesos_actor.features.job_client.shell.requirements import requirements_of
+from mesos_actor.features.workers.shell import building, eviction
+from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE, directory_of
+from mesos_actor.features.workers.shell.environments import describe_environment
 from mesos_actor.protocol.errors import InvalidInput
-from tests.features.calls.shell.wheels import write_wheel
+from tests.features.workers.shell.wheels import write_wheel
 from tests.patience import PATIENCE_S
 
 INDEX = ["--no-index", "--find-links ."]

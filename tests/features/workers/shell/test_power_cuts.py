@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell import building, power_cuts
-from mesos_actor.features.calls.shell.caches import directory_of
-from mesos_actor.features.calls.shell.environments import describe_environment
-from mesos_actor.features.calls.shell.eviction import UV_CACHE
+from mesos_actor.features.workers.shell import building, power_cuts
+from mesos_actor.features.workers.shell.caches import directory_of
+from mesos_actor.features.workers.shell.environments import describe_environment
+from mesos_actor.features.workers.shell.eviction import UV_CACHE
 from tests.cluster.loop_disks import LoopDisk
-from tests.features.calls.shell.wheels import write_wheel
+from tests.features.workers.shell.wheels import write_wheel
 
 pytestmark = [
     pytest.mark.slow,

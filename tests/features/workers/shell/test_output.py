@@ -8,7 +8,7 @@ import pytest
 
 PROGRAM = """
 import os
-from mesos_actor.features.calls.shell.output import print_by_line
+from mesos_actor.features.workers.shell.output import print_by_line
 print_by_line()
 if os.fork() == 0:
     print("a whole", end=" ")

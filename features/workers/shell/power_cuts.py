@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from mesos_actor.features.calls.shell.eviction import UV_CACHE, locked, remove_uv_cache
+from mesos_actor.features.workers.shell.eviction import UV_CACHE, locked, remove_uv_cache
 from mesos_actor.isolation.confinement.syscalls import sync_file_system
 from mesos_actor.isolation.launcher.process_tree import boot_id
 

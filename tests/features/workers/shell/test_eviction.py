@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE
-from mesos_actor.features.calls.shell.eviction import free_environments
+from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE
+from mesos_actor.features.workers.shell.eviction import free_environments
 from tests.cluster.failures.small_disks import small_disk
 
 __all__ = ["small_disk"]

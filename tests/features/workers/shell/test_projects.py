@@ -15,13 +15,13 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell import bootstrap, building
-from mesos_actor.features.calls.shell.caches import VERSION
-from mesos_actor.features.calls.shell.environments import describe_environment
 from mesos_actor.features.job_client.shell.local_files import with_local_files
+from mesos_actor.features.workers.shell import bootstrap, building
+from mesos_actor.features.workers.shell.caches import VERSION
+from mesos_actor.features.workers.shell.environments import describe_environment
 from mesos_actor.protocol.environment import PACKAGES, SANDBOX
 from mesos_actor.protocol.errors import InvalidInput
-from tests.features.calls.shell.wheels import write_project, write_wheel
+from tests.features.workers.shell.wheels import write_project, write_wheel
 
 pytestmark = pytest.mark.slow
 

@@ -1,0 +1,127 @@
+"""Rebuilds a large value from its parts (values.py), in a worker. Buffers are mapped copy-on-write, so they are not
+copied.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import mmap
+import os
+import pickle
+import weakref
+from collections.abc import Callable, Iterable, Sequence
+from contextvars import ContextVar
+from functools import cache, partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from mesos_actor.features.workers.values import Manifest, Part
+
+HUGE_BYTES = 4 << 20
+"""The size from which a copy uses the huge pages of `allocate`."""
+SPARED_BYTES = 8 << 30
+"""The disk space that mapped values leave free. They also leave at least a tenth of the disk."""
+_UNPICKLE: ContextVar[Callable[[Manifest], Any]] = ContextVar("unpickle")
+_INPUTS: ContextVar[Sequence[Any]] = ContextVar("inputs")
+
+
+def unpickle(manifest: Manifest, read: Callable[[Part], memoryview], load: Callable[..., Any] = pickle.load) -> Any:
+    """Return the value, with the values of its handles in their places. Raises whatever the pickle raises."""
+    pieces = map(read, manifest.stream) if manifest.stream else [memoryview(manifest.inline)]
+    token = _UNPICKLE.set(partial(unpickle, read=read, load=load))
+    try:
+        return load(io.BufferedReader(Pieces(pieces)), buffers=map(read, manifest.buffers))
+    finally:
+        _UNPICKLE.reset(token)
+
+
+def resolve_handle(encoded_manifest: bytes) -> Any:
+    """Return a handle's value. A handle is pickled as a call of this function."""
+    manifest = msgspec.msgpack.decode(encoded_manifest, type=Manifest)
+    if (resolve := _UNPICKLE.get(None)) is not None:
+        return resolve(manifest)
+    return unpickle(manifest, partial(map_part, Path()))  # a call without parts, and so a handle without any
+
+
+def resolve_call(encoded_manifest: bytes, inputs: Sequence[Any]) -> Any:
+    """Return a call that has waited for futures, with `inputs` in their places."""
+    token = _INPUTS.set(inputs)
+    try:
+        return resolve_handle(encoded_manifest)
+    finally:
+        _INPUTS.reset(token)
+
+
+def resolve_input(position: int) -> Any:
+    """Return a future's result. A future is pickled as a call of this function."""
+    return _INPUTS.get()[position]
+
+
+def allocate(size_bytes: int) -> memoryview:
+    """Return new memory for a copy. Most of a copy's time goes to page faults, so this asks for huge pages."""
+    memory = mmap.mmap(-1, size_bytes, access=mmap.ACCESS_COPY)
+    with contextlib.suppress(AttributeError, OSError):  # this system has none
+        memory.madvise(mmap.MADV_HUGEPAGE)
+    return memoryview(memory)
+
+
+def map_part(directory: Path, part: Part) -> memoryview:
+    """Map a part's file, as `map_file` does. Raises OSError."""
+    with (directory / part.digest.hex()).open("rb", buffering=0) as file:
+        return map_file(file.fileno(), part.size_bytes)
+
+
+def map_file(file: int, size_bytes: int) -> memoryview:
+    """Map a file of this size. Only the pages that are changed become this process's own. Raises OSError."""
+    import ctypes
+
+    # Before Python 3.13, each `mmap.mmap` keeps a descriptor open, and a model may have thousands of buffers.
+    if os.fstat(file).st_size != size_bytes:
+        raise OSError(f"a value's file does not have the {size_bytes} bytes that were sent")
+    address = _libc().mmap(None, size_bytes, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_PRIVATE, file, 0)
+    if address == ctypes.c_void_p(-1).value:
+        raise OSError(f"{size_bytes} bytes cannot be mapped: {os.strerror(ctypes.get_errno())}")
+
+    memory = (ctypes.c_ubyte * size_bytes).from_address(address)
+    weakref.finalize(memory, _libc().munmap, address, size_bytes).atexit = False
+    return memoryview(memory).cast("B")
+
+
+def has_ample_space(directory: str | Path, size_bytes: int) -> bool:
+    """Whether a file of this size may stand in for memory there, which it does for as long as its value lives."""
+    found = os.statvfs(directory)
+    left_bytes = found.f_bavail * found.f_frsize - size_bytes
+    return left_bytes >= max(SPARED_BYTES, found.f_blocks * found.f_frsize // 10)
+
+
+@cache
+def _libc() -> Any:
+    from ctypes import CDLL, c_int, c_long, c_size_t, c_void_p
+
+    libc = CDLL(None, use_errno=True)
+    libc.mmap.argtypes = (c_void_p, c_size_t, c_int, c_int, c_int, c_long)
+    libc.mmap.restype = c_void_p
+    libc.munmap.argtypes = (c_void_p, c_size_t)
+    return libc
+
+
+class Pieces(io.RawIOBase):
+    """Reads the pieces of a large value as a stream, without another copy."""
+
+    def __init__(self, pieces: Iterable[bytes | memoryview]) -> None:
+        self._pieces = iter(pieces)
+        self._rest = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, target: Any) -> int:
+        if not self._rest:
+            self._rest = memoryview(next(self._pieces, b""))
+        size = min(len(self._rest), len(target))
+        target[:size] = self._rest[:size]
+        self._rest = self._rest[size:]
+        return size

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -47,6 +48,9 @@ MASTERS_FILE.
 
 Masters = str | Sequence[str] | None
 
+CONNECT_EVENT = "mesos_actor.connect"
+"""The audit event before a program uses a cluster. Python announces none for ZeroMQ's sockets."""
+
 
 def credentials(
     masters: Masters, key_dir: str | Path | None = None, insecure: bool = False, log: Log | None = None
@@ -56,6 +60,7 @@ def credentials(
     `masters`: `host:port` items, as comma-separated text or a list. If None or empty, MESOS_ACTOR_MASTERS is used, else
     the key directory's list, else the one-host cluster. Raises ConfigError, SecurityError.
     """
+    sys.audit(CONNECT_EVENT)
     given = masters or os.environ.get("MESOS_ACTOR_MASTERS")
     named = master_addresses(given) if given else ()
     directory = given_key_dir(key_dir, named) or user_key_dir()

@@ -324,9 +324,10 @@ class BaseCluster(abc.ABC):
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
     ) -> list[Ref[A]]:
         outbox = None if options.get("detached") else self._outbox
-        task, (description, image, requirements) = self._admit(task_keys(kind, options))
+        task, environment = self._admit(task_keys(kind, options))
+        description, image, requirements = environment
         spec, parcel = checked_spec(kind, args, group, self.identity, options, task, self._codec, outbox)
-        code, modules, workdir = self._pack(kind, task)
+        code, modules, workdir = self._pack(kind, task, environment)
         spec = msgspec.structs.replace(
             spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image, workdir=workdir
         )
@@ -398,7 +399,7 @@ class BaseCluster(abc.ABC):
     def _submit(self, call: Call) -> None: ...
 
     @abc.abstractmethod
-    def _pack(self, kind: type[Actor], task: TaskSpec) -> Packed:
+    def _pack(self, kind: type[Actor], task: TaskSpec, wanted: Environment) -> Packed:
         """Make the class available to workers. Raises InvalidInput, Unavailable."""
 
     @abc.abstractmethod

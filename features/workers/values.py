@@ -33,6 +33,8 @@ DIRECT_BYTES = 32 << 20
 """The most that a sender writes into a worker's file for one request."""
 DIGEST_BYTES = 16
 """The length of the digest that names a part."""
+SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes})
+"""The types whose values refer to no other object, and so are pickled by shorter ways."""
 SEED_BYTES = 10
 """The length of the random prefix that the names of one call's kept parts share."""
 
@@ -196,6 +198,8 @@ class Parcel(Struct, frozen=True):
     blocks: tuple[Block, ...] = ()
     needs_credential: bool = False
     """Whether the value holds something that uses the cluster, such as a reference to an actor."""
+    names: frozenset[str] = frozenset()
+    """The globals of the program's script that the value needs."""
 
     @property
     def has_kept_parts(self) -> bool:
@@ -256,7 +260,9 @@ class Packer:
         self.buffers.append(self._outbox.intern(buffer))
         return len(self.buffers) - 1
 
-    def finish(self, sections: list[deque[bytes]], inline_bytes: int, needs_credential: bool = False) -> Parcel:
+    def finish(
+        self, sections: list[deque[bytes]], inline_bytes: int, needs_credential: bool = False, names: Iterable[str] = ()
+    ) -> Parcel:
         """Consume the pieces of the encoding. Above `inline_bytes` they become parts, each within one section."""
         size_bytes = sum(len(piece) for section in sections for piece in section)
         check_size(size_bytes + self._buffers_bytes)
@@ -275,7 +281,8 @@ class Packer:
 
         needs_credential |= any(handle.parcel.needs_credential for handle in self.handles)
         manifest = Manifest(inline, _parts_of(stream), _parts_of(self.buffers), _parts_of(of_handles))
-        return Parcel(manifest, blocks, needs_credential)
+        names = frozenset(names).union(*(handle.parcel.names for handle in self.handles))
+        return Parcel(manifest, blocks, needs_credential, names)
 
 
 def _parts_of(blocks: list[Block]) -> tuple[Part, ...]:

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.features.calls.shell.pickling import put
 from mesos_actor.features.user_actors.api import Actor, Handler, Ref, error_of
 from mesos_actor.features.user_actors.caller import Call
 from mesos_actor.features.user_actors.client import Client, ClientActor, ClientCallbacks
@@ -25,6 +24,7 @@ from mesos_actor.features.user_actors.turns import Promise
 from mesos_actor.features.user_actors.worker import ActorExecutor, Observer, Worker
 from mesos_actor.features.workers.shell.outbox import BlockTable
 from mesos_actor.features.workers.shell.store import MemoryStore
+from mesos_actor.features.workers.shell.variables import put
 from mesos_actor.features.workers.values import Handle
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, Node, Principal, address, local, node_of
@@ -278,7 +278,7 @@ class SimProgram(BaseCluster):
         if len(self._calls) == 1:
             self._post(lambda client: client.submit(self._calls))
 
-    def _pack(self, kind: type[Actor], task: object) -> Packed:
+    def _pack(self, kind: type[Actor], task: object, wanted: object) -> Packed:
         return Packed(self._actors.classes.code_of(kind))
 
     def _put(self, value: Any) -> Handle:

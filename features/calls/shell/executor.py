@@ -33,7 +33,7 @@ from mesos_actor.features.calls.shell.pickling import (
     PickleCall,
     apply_to_chunk,
     pickled_initializer,
-    put,
+    pickled_program,
 )
 from mesos_actor.features.calls.shell.results import RemoteError, RemoteTraceback, WorkerLost
 from mesos_actor.features.calls.shell.wire import RESULTS, WorkerSettings
@@ -42,8 +42,14 @@ from mesos_actor.features.jobs.shell.watchdog import Watchdog
 from mesos_actor.features.jobs.specs.front_ends import CALLS
 from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed
 from mesos_actor.features.workers.environment import surroundings_of
-from mesos_actor.features.workers.shell.environments import describe_environment, working_directory
+from mesos_actor.features.workers.shell.environments import (
+    describe_environment,
+    describe_process,
+    with_interpreter_variables,
+)
 from mesos_actor.features.workers.shell.module_store import StoredModules, send_in_thread
+from mesos_actor.features.workers.shell.script import running_top
+from mesos_actor.features.workers.shell.variables import put
 from mesos_actor.features.workers.values import SEED_BYTES, Keeping
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.durations import duration_ms
@@ -92,6 +98,7 @@ class ClusterExecutor(Executor):
         initializer: Called once in each process, before its first call.
         initargs: The arguments of `initializer`.
         max_tasks_per_child: The number of calls after which a process is replaced. None: it is not.
+        run_top: Whether each process first runs the script's statements above `if __name__ == "__main__":`.
         slots: How many processes share a worker, which saves memory.
         name: The name that `mesos-actor jobs` shows.
         max_pending: The number of unfinished calls at which `submit` blocks.
@@ -118,6 +125,9 @@ class ClusterExecutor(Executor):
         TypeError: As for ProcessPoolExecutor, for example if `initializer` is not callable.
     """
 
+    #: Whether the workers get the settings of this process and of its own modules. joblib's own workers do not.
+    _has_settings = True
+
     def __init__(
         self,
         max_workers: int | None = None,
@@ -125,6 +135,7 @@ class ClusterExecutor(Executor):
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[Any] = (),
         max_tasks_per_child: int | None = None,
+        run_top: bool = True,
         slots: int = 1,
         name: str = "ClusterExecutor",
         max_pending: int = MAX_PENDING,
@@ -154,7 +165,8 @@ class ClusterExecutor(Executor):
             lane = False  # a worker counts tasks, and a lane task is one task with many calls
         if options.get("gpus") and slots > 1:
             raise InvalidInput("slots: the calls of a worker would share its GPUs; leave it at 1")
-        first_call = pickled_initializer(initializer, initargs)
+        has_top = run_top and running_top() is not None
+        first_call = pickled_initializer(initializer, initargs, has_top=has_top)
         ports = _checked_ports(lane, lane_ports)
         addresses, keys = credentials(masters, key_dir, insecure, log)  # raise errors here, not in a thread
 
@@ -166,9 +178,15 @@ class ClusterExecutor(Executor):
         (task,) = job.spec.task
         if task.workdir and (Path(given["workdir"], BEGUN).exists() or Path(given["workdir"], RESULTS).is_file()):
             raise InvalidInput(f"workdir: a worker needs the file names {BEGUN!r} and {RESULTS!r}; rename your file")
-        surroundings = surroundings_of(task)
+        surroundings = surroundings_of(with_interpreter_variables(task))
         wanted = describe_environment(packages, python, surroundings.image, given.get("workdir", ""))
         command = wanted.command(WORKER_MODULE, surroundings)
+        has_own_python = python is not None
+        program = pickled_program(
+            describe_process(
+                task, wanted, has_own_python=has_own_python, runs_top=has_top, has_settings=self._has_settings
+            )
+        )
         if first_call and first_call.needs_credential:
             command = msgspec.structs.replace(command, credential=True)
 
@@ -182,7 +200,7 @@ class ClusterExecutor(Executor):
             masters=",".join(map(name_of, addresses)),
             key_dir=str(keys.directory.absolute()) if keys and keys.directory else "",
             show_output=show_output,
-            cwd=working_directory(task),
+            program=program.manifest,
             initializer=first_call.manifest if first_call else None,
             max_tasks_per_child=max_tasks_per_child,
             lane_key=dialer.key if dialer else "",
@@ -196,7 +214,7 @@ class ClusterExecutor(Executor):
             Resources.of(mem=WORKER_MEM_MB, gpus=task.gpus),  # a container gets its devices only at its launch
             data=msgspec.msgpack.encode(settings),
         )
-        self._functions = FunctionCache()
+        self._functions = FunctionCache(has_top=has_top)
         self._may_recompute = task.retries > 0
         self._calls = calls = Calls(max_pending, log)
         share = msgspec.structs.replace(task, gpus=0).resources("task")
@@ -206,7 +224,7 @@ class ClusterExecutor(Executor):
         framework.constraints = framework.waits.constraints = task.parsed_constraints("task")
         framework.limit_ms = framework.waits.limit_ms = limit_ms
         framework.grace_ms = duration_ms(task.kill_grace, "kill_grace")
-        framework.initializer = first_call
+        framework.first_parcels = (program, first_call) if first_call else (program,)
         framework.waits.is_nested = environment.CONTAINER_ID in os.environ
         framework.labels = {"mesos-actor/kind": "calls"}
         framework.extra_post_capacity = 2 * max_pending  # each call may be submitted and cancelled

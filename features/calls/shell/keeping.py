@@ -13,8 +13,9 @@ from typing import Any
 import msgspec
 
 from mesos_actor.features.calls.shell import wire
-from mesos_actor.features.calls.shell.pickling import pickled_in_parts
 from mesos_actor.features.workers.inbox import LOOK_AGAIN_S, no_space_text
+from mesos_actor.features.workers.shell.namespace import adopted
+from mesos_actor.features.workers.shell.parcels import Pickling, pickled_in_parts
 from mesos_actor.features.workers.shell.store import HostStore
 from mesos_actor.features.workers.values import MAX_PARTS, Block, Keeping, Part, size_of
 from mesos_actor.protocol import environment
@@ -80,6 +81,8 @@ def keep(value: Any, keeping: Keeping, sandbox: Path) -> bytes:
     the parts. Raises pickling errors, InvalidInput, OSError, and whatever the generator raises."""
     store = _own_store(sandbox)
     writer = _PartWriter(store, keeping)
+    namespace = adopted()
+    how = Pickling(namespace.script if namespace else None)
     is_list = isinstance(value, Generator)
     values: list[wire.KeptValue] = []
     inline_bytes = 0
@@ -87,9 +90,10 @@ def keep(value: Any, keeping: Keeping, sandbox: Path) -> bytes:
         for item in value if is_list else (value,):
             if len(values) >= MAX_PARTS:
                 raise InvalidInput(f"keep: the generator has more than {MAX_PARTS:,} items; split the call")
-            parcel = pickled_in_parts(item, writer, min(MAX_INLINE_BYTES, MAX_ALL_INLINE_BYTES - inline_bytes))
+            parcel = pickled_in_parts(item, how, writer, min(MAX_INLINE_BYTES, MAX_ALL_INLINE_BYTES - inline_bytes))
             inline_bytes += len(parcel.manifest.inline)
-            values.append(wire.KeptValue(parcel.manifest, parcel.needs_credential))
+            # A process of 0.7 may import this module after an upgrade, and its class lacks the last field.
+            values.append(wire.KeptValue(parcel.manifest, parcel.needs_credential, *filter(None, [parcel.names])))
 
         for part in writer.parts:
             with contextlib.suppress(FileExistsError):

@@ -227,7 +227,7 @@ class KeptValues:
         handles = []
         for value in kept.values:
             own_blocks = tuple(blocks[part] for part in value.manifest.parts)
-            handles.append(Handle(Parcel(value.manifest, own_blocks, value.needs_credential)))
+            handles.append(Handle(Parcel(value.manifest, own_blocks, value.needs_credential, value.names)))
         self._scheduler.submitter.settle_with(call.number, handles if kept.is_list else handles[0], None)
 
     def on_unfetched(self, call: Call, unfetched: Unfetched) -> None:

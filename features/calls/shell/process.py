@@ -15,12 +15,12 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache, partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 from types import FunctionType
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NoReturn
 
 import cloudpickle
 import msgspec
@@ -28,8 +28,7 @@ import msgspec
 from mesos_actor.features.calls.lane import STARTED, Payload, entry_end
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES, begun_line
-from mesos_actor.features.calls.shell.initializer import Initialized
-from mesos_actor.features.calls.shell.results import raised, returned, short_result
+from mesos_actor.features.calls.shell.results import InitializerFailed, raised, returned, short_result
 from mesos_actor.features.calls.shell.wire import (
     CallData,
     WorkerSettings,
@@ -40,7 +39,9 @@ from mesos_actor.features.calls.shell.wire import (
 )
 from mesos_actor.features.workers.shell.bootstrap import add_user_folders
 from mesos_actor.features.workers.shell.handles import UNFINISHED
+from mesos_actor.features.workers.shell.namespace import adopted, explain, find_or_load
 from mesos_actor.features.workers.shell.output import print_by_line
+from mesos_actor.features.workers.shell.program import Entered, enter
 from mesos_actor.features.workers.shell.unpickling import map_part, unpickle
 from mesos_actor.features.workers.values import Manifest
 
@@ -65,42 +66,65 @@ def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) 
 
 
 def _outcome(call: CallData, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
+    program = None
     try:
-        # Unpickled for every call, so that no call sees the changes of another in the function's state.
-        function, args, kwargs = _unpickle_call(call, path, settings)
+        read = _reader(path.rpartition(f"/{wire.RESULTS}/")[0])
+        program, load = _prepare_once(read, settings.program, settings.initializer)
+        function, args, kwargs = unpickle(call.manifest or Manifest(call.pickled), read, load)
         if arguments:
             args, kwargs = pickle.loads(arguments)  # noqa: S301 - the submitter's, like the function
+        if program is not None:
+            program.prepare()
         value = function(*args, **kwargs)
         if call.keeping is not None:
             from mesos_actor.features.calls.shell.keeping import keep
 
-            return keep(value, call.keeping, Path(path).parents[1]), ""
-        return short_result(value, settings) or returned(value, Path(path), settings), ""
+            result = keep(value, call.keeping, Path(path).parents[1])  # which runs a generator
+        if program is not None:
+            program.check()
+        if call.keeping is None:
+            result = short_result(value, settings) or returned(value, Path(path), settings)
+        return result, ""
     except BaseException as error:  # noqa: BLE001 - also SystemExit: the call's end is not the process's
         if call.keeping is not None:  # a file would be taken for the value of a worker that does not know `keep`
             settings = msgspec.structs.replace(settings, max_result_bytes=settings.inline_result_bytes)
-        return raised(error, Path(path), settings)
+        return raised(error if program is None else program.cause_of(error), Path(path), settings)
 
 
 @cache
-def _initialized(values: Path, initializer: Manifest) -> Initialized:
-    """Run the initializer, once in this process."""
-    return Initialized(initializer, partial(map_part, values))
+def _reader(sandbox: str) -> partial[memoryview]:
+    return partial(map_part, Path(sandbox, wire.VALUES))
 
 
 @cache
-def _values_directory(sandbox: str) -> Path:
-    return Path(sandbox, wire.VALUES)
+def _prepare_once(
+    read: partial[memoryview], described: Manifest | None, initializer: Manifest | None
+) -> tuple[Entered | None, Callable[..., Any]]:
+    """Take over the program's state, and run its initializer. Returns that state, and a loader of calls."""
+    if described is None:
+        if initializer is None:
+            return None, pickle.load
+        from mesos_actor.features.calls.shell.previous_initializer import Initialized
+
+        return None, Initialized(initializer, read).load
+
+    program = enter(unpickle(described, read), read.args[0].parent)
+    if initializer is None:
+        return program, pickle.load
+
+    try:
+        function, args, _ = unpickle(initializer, read)
+        program.prepare()
+        program.namespace.initialize(partial(function, *args))
+        program.check()
+    except BaseException as error:  # noqa: BLE001 - each call reports it
+        return program, partial(_refuse, program.cause_of(error))
+    return program, pickle.load
 
 
-def _unpickle_call(call: CallData, result_path: str, settings: WorkerSettings) -> Any:
-    """Unpickle the submitter's data, which may run arbitrary code."""
-    if call.manifest is None and settings.initializer is None:
-        return pickle.loads(call.pickled)  # noqa: S301
-
-    values = _values_directory(result_path.rpartition(f"/{wire.RESULTS}/")[0])
-    load = pickle.load if settings.initializer is None else _initialized(values, settings.initializer).load
-    return unpickle(call.manifest or Manifest(call.pickled), partial(map_part, values), load)
+def _refuse(failure: BaseException, *_args: Any, **_kwargs: Any) -> NoReturn:
+    explain(failure)
+    raise InitializerFailed(f"the initializer failed: {failure!r}") from failure
 
 
 def serve(connection: Connection) -> None:
@@ -263,14 +287,17 @@ def _calls(connection: Connection) -> Iterator[tuple[str, bytes]]:
 
 
 def _by_value(_pickler: Any, obj: Any) -> Any:
-    """Pickle by value for `multiprocessing` inside a call: children cannot import the submitter's script."""
-    if isinstance(obj, FunctionType | type) and obj.__module__ == "__main__":
-        found: Any = sys.modules["__main__"]
-        for name in obj.__qualname__.split("."):
-            found = getattr(found, name, None)
-        if found is not obj:
-            return pickle.loads, (cloudpickle.dumps(obj),)
-    return NotImplemented
+    """Pickle by value for `multiprocessing` inside a call: a spawned child cannot import the submitter's script."""
+    if not (isinstance(obj, FunctionType | type) and obj.__module__ == "__main__"):
+        return NotImplemented
+    namespace = adopted()
+    name = obj.__qualname__ if namespace is None else namespace.script.name_of(obj)
+    try:
+        return find_or_load, (name, cloudpickle.dumps(obj))
+    except (pickle.PicklingError, TypeError):
+        if not name:
+            raise
+        return NotImplemented  # a forked child has it
 
 
 multiprocessing.reduction.ForkingPickler.reducer_override = _by_value  # type: ignore[method-assign]

@@ -15,12 +15,12 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.executor_class import ExecutorClass
-from mesos_actor.features.calls.shell.pickling import CallPickler
 from mesos_actor.features.workers.environment import CLASS_FILE, with_modules
 from mesos_actor.features.workers.shell.caches import VERSION
 from mesos_actor.features.workers.shell.environments import describe_environment
 from mesos_actor.features.workers.shell.module_store import store_modules
 from mesos_actor.features.workers.shell.modules import OwnModules
+from mesos_actor.features.workers.shell.parcels import CallPickler
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ExecutorId
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, Uri

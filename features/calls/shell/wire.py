@@ -31,8 +31,6 @@ def _read_exactly(descriptor: int, size_bytes: int) -> bytes:
     return data
 
 
-SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes})
-"""The types whose values refer to no other object, and so are pickled by shorter ways."""
 VALUE = b"V"
 """First byte of a result: a pickled return value follows."""
 FAILURE = b"E"
@@ -60,7 +58,7 @@ RETIRE = b"Q"
 PRINTED = b"O"
 """The message of a worker with new output; its origin, stdout and stderr follow."""
 NO_CWD = b"~"
-"""The message of a worker that cannot enter the submitter's working directory; a text for the user follows."""
+"""The message of a worker that cannot enter the working directory of a program of 0.7; a text for the user follows."""
 RELEASED = b"L"
 """The result of a lane task whose process lives on."""
 
@@ -91,11 +89,13 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     """Start, stop and step of the range of ports to listen on. Port 0 is any free port."""
     show_output: bool = True
     cwd: bytes = b""
-    """The submitter's working directory, in which calls run if they can enter it."""
+    """The working directory of a program of 0.7, in which calls run if they can enter it."""
     relay_pass: str = ""
     """For the masters' relay, through which a worker reads from the workers that it cannot reach."""
     pads_results: bool = False
     """Whether the submitter reads the padding that lets it map a result's buffers."""
+    program: Manifest | None = None
+    """The encoded `Program`, whose state each process takes over. A program of 0.7 sends `cwd` instead."""
 
 
 class LaneAddress(msgspec.Struct, frozen=True):
@@ -138,6 +138,8 @@ class KeptValue(msgspec.Struct, frozen=True, array_like=True):
 
     manifest: Manifest
     needs_credential: bool = False
+    names: frozenset[str] = frozenset()
+    """As `Parcel.names`."""
 
 
 class Kept(msgspec.Struct, frozen=True):

@@ -514,8 +514,8 @@ class CallableExecutor(Executor):
 
     def _fetch(self, task_id: TaskId, manifest: Manifest) -> None:
         """Fetch a task's large values. There is no time limit: if the submitter is gone, its framework ends."""
-        if initializer := self.settings.initializer:  # any task may need a new process
-            manifest = msgspec.structs.replace(manifest, of_handles=manifest.of_handles + initializer.parts)
+        for first in filter(None, (self.settings.program, self.settings.initializer)):  # a task may need a new process
+            manifest = msgspec.structs.replace(manifest, of_handles=manifest.of_handles + first.parts)
         if not manifest.parts:
             self._start_task(task_id)
             return

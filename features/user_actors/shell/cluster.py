@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Any, Unpack
 from weakref import WeakValueDictionary
 
+import msgspec
+
 from mesos_actor.actors.callbacks import StopRequest
 from mesos_actor.features.job_client.shell.programs import ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
@@ -28,11 +30,15 @@ from mesos_actor.features.user_actors.shell.links import WorkerLinks
 from mesos_actor.features.user_actors.shell.threaded import ThreadedCluster
 from mesos_actor.features.user_actors.supervisor import NamespaceSpec
 from mesos_actor.features.workers.environment import Environment, digest_of, surroundings_of
-from mesos_actor.features.workers.shell.environments import describe_environment, working_directory
+from mesos_actor.features.workers.shell.environments import (
+    describe_environment,
+    describe_process,
+    with_interpreter_variables,
+)
 from mesos_actor.features.workers.shell.handles import UNFINISHED, ClusterHandle
 from mesos_actor.features.workers.shell.module_store import RENEW_S, store_modules
 from mesos_actor.features.workers.shell.modules import OwnModules
-from mesos_actor.features.workers.shell.output import ActorOutput
+from mesos_actor.features.workers.shell.output import show
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.config_values import name_of
@@ -56,6 +62,7 @@ class Cluster(ThreadedCluster):
             context.
         namespace: Actors' names are unique within it. Each principal has namespaces of its own.
         show_output: Whether what its actors and their children print appears in this program.
+        run_top: Whether each worker first runs the script's statements above `if __name__ == "__main__":`.
         timeout_s: Seconds that `spawn`, `lookup` and `stop` wait for the supervisor.
         python: An interpreter, on the agents or in the image, that has mesos-actor, with the minor version of this one.
         key_dir: The directory of your keys. By default MESOS_ACTOR_KEY_DIR, or else that of the current context.
@@ -78,6 +85,7 @@ class Cluster(ThreadedCluster):
         *,
         namespace: str = "default",
         show_output: bool = True,
+        run_top: bool = True,
         timeout_s: float = 30.0,
         python: str | Path | None = None,
         key_dir: str | Path | None = None,
@@ -94,6 +102,9 @@ class Cluster(ThreadedCluster):
         self._connection = Connection(named, key_dir, insecure, timeout_s)
 
         self._python = python
+        self._runs_top = run_top
+        #: The encoded description of this process, by the options that it depends on.
+        self._programs: dict[bytes, tuple[bytes, bool]] = {}
         self._packages = given.pop("packages", None)  # a worker builds its environment itself
         self._workdir = given.get("workdir", "")
         self._job = ProgramJob(self._connection, ACTORS, given, self._log)
@@ -108,7 +119,7 @@ class Cluster(ThreadedCluster):
         self._links = WorkerLinks(self._on_frame, self._warn, Routes(self._masters, relay_pass(self._keys)))
         self._callbacks = ClientCallbacks(self.identity, self._links, self._failover_timeout_s)
         self._client = self._callbacks.client
-        self._client.on_output = ActorOutput() if show_output else None
+        self._client.on_output = show if show_output else None
         directory = str(Path(key_dir).expanduser().absolute()) if key_dir else None
         self._portable = _Portable(
             namespace, role, named, directory, insecure, os.environ.get(environment.CONTAINER_ID)
@@ -151,26 +162,36 @@ class Cluster(ThreadedCluster):
         packages = keys.pop("packages", self._packages)
         task = self._job.admit_task(keys)
         image = task.to_command().image
-        if packages == self._packages and image == self._environment.image:
-            return task, self._environment
-        return task, describe_environment(packages, self._python, image, self._workdir)
+        is_usual = packages == self._packages and image == self._environment.image
+        wanted = self._environment if is_usual else describe_environment(packages, self._python, image, self._workdir)
+        return with_interpreter_variables(task), wanted
 
-    def _pack(self, kind: type[Actor], task: TaskSpec) -> Packed:
+    def _describe(self, task: TaskSpec, wanted: Environment) -> tuple[bytes, bool]:
+        """Return the encoded description of this process as it was at the first such spawn, and whether it has a top.
+        Only actors with the same description can share a worker."""
+        sends_files = bool(task.workdir or task.uris or task.files)
+        key = msgspec.msgpack.encode((task.cwd, sends_files, sorted({*task.env, *task.secret_env}), wanted))
+        if key not in self._programs:
+            program = describe_process(task, wanted, has_own_python=self._python is not None, runs_top=self._runs_top)
+            self._programs[key] = program.encode(), program.plan is not None
+        return self._programs[key]
+
+    def _pack(self, kind: type[Actor], task: TaskSpec, wanted: Environment) -> Packed:
         from mesos_actor.features.user_actors.shell.packing import (
             pack,  # a program that only calls actors needs no pickler
         )
 
         self._check_open()
         archive, name = self._modules.archive()
-        cwd = working_directory(task)
-        code = pack(kind, archive, cwd)
+        program, has_top = self._describe(task, wanted)
+        code = pack(kind, archive, program, has_top=has_top)
 
         sent = self._sent
         now_s = time.time()  # unlike the monotonic clock, this counts a laptop's sleep
         if name != sent.name or abs(now_s - sent.at_s) > RENEW_S:
             workdir = store_modules(self._connection, self._role, archive) if name else ""
             sent = self._sent = _SentModules(name, workdir, now_s)
-        return Packed(code, digest_of(name.encode() + cwd)[:32], sent.workdir)
+        return Packed(code, digest_of(name.encode() + program)[:32], sent.workdir)
 
 
 @dataclass(frozen=True)

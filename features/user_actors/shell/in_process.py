@@ -69,7 +69,7 @@ class InProcessCluster(ThreadedCluster):
     def _end_thread(self) -> None:
         self._node.end(None)
 
-    def _pack(self, kind: type[Actor], task: object) -> Packed:
+    def _pack(self, kind: type[Actor], task: object, wanted: object) -> Packed:
         return Packed(self._classes.code_of(kind))
 
 

@@ -171,7 +171,9 @@ class ThreadedCluster(BaseCluster):
             self._warn(f"on_dead_letter has raised {error!r}")
 
     def _put(self, value: Any) -> Handle:
-        from mesos_actor.features.calls.shell.pickling import put  # a program that only calls actors needs no pickler
+        from mesos_actor.features.workers.shell.variables import (
+            put,  # a program that only calls actors needs no pickler
+        )
 
         return put(value)
 

@@ -23,7 +23,9 @@ from mesos_actor.features.user_actors.shell.links import WorkerLinks
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.worker import ActorExecutor, Worker
 from mesos_actor.features.workers.shell.bootstrap import add_user_folders, missing_module_hint, problems
-from mesos_actor.features.workers.shell.output import NO_CWD, OutputTail, print_by_line
+from mesos_actor.features.workers.shell.namespace import explain
+from mesos_actor.features.workers.shell.output import OutputTail, notify, print_by_line
+from mesos_actor.features.workers.shell.program import entered
 from mesos_actor.features.workers.shell.store import HostStore
 from mesos_actor.features.workers.shell.unpacking import unpack_modules
 from mesos_actor.protocol import environment
@@ -54,6 +56,8 @@ def load(data: bytes, sandbox: Path) -> type[Actor]:
                 owner.__globals__.update(names)
             else:
                 vars(sys.modules.setdefault(owner.__module__, ModuleType(owner.__module__))).update(names)
+    if program := entered():
+        program.prepare()
     return kind
 
 
@@ -94,15 +98,17 @@ class WorkerPlatform(ThreadPlatform):
 
     def load(self, code: bytes) -> type[Actor]:
         self._code = code
+        # Only code that 0.7 has stored names a directory here.
         if (cwd := msgspec.msgpack.decode(code, type=Code).cwd) != self._cwd:
             self._cwd = cwd
             try:
                 os.chdir(self._sandbox / os.fsdecode(cwd))
             except OSError as error:
-                sys.stderr.write(f"{NO_CWD}, such as {self._executor.agent_host}: {error}\n")
+                notify(f"actors run in a sandbox on hosts that cannot enter your directory: {error}")
         return load(code, self._sandbox)
 
     def describe(self, error: BaseException) -> str:
+        explain(error)
         hint = f"\n{missing_module_hint()}" if isinstance(error, ModuleNotFoundError) else ""
         return super().describe(error) + hint
 

@@ -1,26 +1,45 @@
-"""The pickler for users' code, which calls and actors share.
+"""The picklers for users' code: towards a worker, and back.
 
-A running actor loads this module when it first spawns a child, possibly after an upgrade has replaced the installation.
-So this module imports only names that the previous release has too.
+What a script has defined goes by name, and so does what a library exports. Any other function goes by value, but
+without the script's globals, which travel as variables; see namespace.py.
 """
 
 from __future__ import annotations
 
+import contextlib
+import dis
+import random
+import re
 import sys
+import threading
 from collections import ChainMap
-from functools import lru_cache
-from types import CodeType, FunctionType
-from typing import Any
+from collections.abc import Collection
+from functools import cache, lru_cache
+from importlib import import_module
+from types import BuiltinMethodType, CodeType, FunctionType, MethodType, ModuleType
+from typing import Any, NamedTuple
 
 import cloudpickle
 
-from mesos_actor.features.workers.shell.arrays import reduce_array
+from mesos_actor.features.workers.shell.arrays import Reduced, reduce_array
+from mesos_actor.features.workers.shell.namespace import (
+    PROGRAM_ID,
+    RECEIVED_CLASSES,
+    SENT_CLASSES,
+    Script,
+    adopted,
+    fill_class,
+    find,
+    script_globals,
+)
 
-SCRIPT_MARK = "__mesos_actor_script__"
-"""A key in the pickled globals of the functions of the submitter's script."""
-MAX_CACHED_CODE = 256
-"""Limit on code objects whose reduced form is kept."""
+MAX_CACHED_CODE = 1_024
+"""Limit on code objects whose reduced form and names are kept."""
 _REDUCERS: Any = cloudpickle.Pickler.dispatch_table
+_GLOBAL_ACCESS = frozenset({"LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME"})
+_IN_QUERIES = re.compile(r"@(\w+)").findall
+"""pandas looks up `@name` in its caller's globals."""
+_CACHED_FUNCTION = type(cache(len))
 
 
 def _code(code: CodeType) -> tuple[Any, ...]:
@@ -35,26 +54,176 @@ def _reduced_code(code: CodeType, _identity: int) -> tuple[Any, ...]:
     return make, tuple(code.co_filename if part == "<dynamic-code>" else part for part in parts)
 
 
+@lru_cache(MAX_CACHED_CODE)
+def global_names(code: CodeType) -> frozenset[str]:
+    """Return the globals that a function and its nested functions may use."""
+    names = {step.argval for step in dis.get_instructions(code) if step.opname in _GLOBAL_ACCESS}
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            names |= global_names(constant)
+        elif isinstance(constant, str) and {"query", "eval"} & set(code.co_names):
+            names.update(_IN_QUERIES(constant))
+    return frozenset(names)
+
+
+def find_export(module: str, name: str) -> Any:
+    """Return what a library exports. Pickles call this."""
+    return getattr(import_module(module), name)
+
+
+def _packages_of(kind: type) -> list[ModuleType]:
+    """The module of a library's class, and the packages above it."""
+    parts = str(kind.__module__).split(".")
+    names = [] if parts[0] in ("__main__", "builtins") else [".".join(parts[:end]) for end in range(len(parts), 0, -1)]
+    return [sys.modules[name] for name in names if sys.modules.get(name)]
+
+
+@lru_cache(MAX_CACHED_CODE)
+def _exported_instances(kind: type) -> dict[int, tuple[str, str, Any]]:
+    packages = _packages_of(kind)
+    attributes = ((package.__name__, *item) for package in packages for item in list(vars(package).items()))
+    return {id(value): (module, name, value) for module, name, value in attributes if type(value) is kind}
+
+
+def export_of(value: Any) -> tuple[str, str] | None:
+    """Return the module and the name of an instance that its class's own package exports, such as `os.environ`."""
+    found = _exported_instances(type(value)).get(id(value))  # type: ignore[arg-type]
+    return None if found is None else found[:2]
+
+
+def _reduce_library_state(value: Any) -> Reduced:
+    """Reduce what stands for the state of a library in its process. A copy would be another thing."""
+    kind = type(value)
+    if kind in (MethodType, BuiltinMethodType) or kind.__name__ == "cython_function_or_method":
+        # `random.random` is a method of a hidden generator.
+        for module in _packages_of(type(getattr(value, "__self__", None))):
+            if vars(module).get(value.__name__) is value:
+                return find_export, (module.__name__, value.__name__)
+    elif kind.__module__ == "multiprocessing.managers" and hasattr(value, "_token"):
+        raise TypeError("a proxy of a multiprocessing Manager works only on the manager's host; use an actor")
+    elif kind is random.SystemRandom:
+        return kind, ()
+    elif kind.__basicsize__ <= _Sentinel.__basicsize__ and (export := export_of(value)):
+        return None if getattr(value, "__dict__", None) != {} else (find_export, export)
+    return None
+
+
+class _Sentinel:
+    """An instance of a class like this one has no state outside its `__dict__`."""
+
+
+def _cache_again(parameters: dict[str, Any], function: FunctionType) -> Any:
+    return lru_cache(**parameters)(function)
+
+
+def _reduce_cached(wrapper: Any) -> Reduced:
+    """Each process has a cache of its own."""
+    if getattr(wrapper, "__module__", None) != "__main__" and "<locals>" not in wrapper.__qualname__:
+        return None
+    return _cache_again, (wrapper.cache_parameters(), wrapper.__wrapped__)
+
+
+def _new_lock(is_reentrant: bool) -> Any:
+    return threading.RLock() if is_reentrant else threading.Lock()
+
+
+LOCKS = {type(threading.Lock()): False, type(threading.RLock()): True}
+"""The classes of locks, each with whether it is reentrant."""
+
+
+class ScriptGlobals(NamedTuple):
+    """Stands for the script's globals in a function that is pickled by value."""
+
+    program_id: str
+
+
 class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
-    """cloudpickle's pickler, which here also keeps the file names of code, and marks the functions of the script."""
+    """The pickler for what goes to a worker."""
 
     dispatch_table = ChainMap({CodeType: _code}, _REDUCERS)
+    #: None: every function goes by value with its globals, as a program of the previous release expects.
+    script: Script | None = None
+    #: The definitions that go by value.
+    defining: Collection[str] = ()
+    #: Whether the value is one of the script's variables, whose locks belong to their process.
+    is_variable = False
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.names: set[str] = set()
+        """The globals of the script that the pickle needs, and does not have."""
 
     def reducer_override(self, obj: Any) -> Any:
+        kind = type(obj)
         # Every function that is pickled by value refers to several of cloudpickle's own, which the workers have.
         # Looking them up would be a large part of the cost of `submit`.
-        if type(obj) is FunctionType and obj.__globals__ is cloudpickle.dumps.__globals__ and not obj.__closure__:
+        if kind is FunctionType and obj.__globals__ is cloudpickle.dumps.__globals__ and not obj.__closure__:
             return NotImplemented
-
         if array := reduce_array(obj):
             return array
+        script = self.script
+        if script is None:
+            return super().reducer_override(obj)
 
+        if (name := script.name_of(obj)) and (first := name.partition(".")[0]) not in self.defining:
+            self.names.add(first)
+            return find, (script.program_id, name)
+        if isinstance(obj, type):
+            return self._reduce_class(obj, script)
+        if kind is FunctionType:
+            return self._reduce_function(obj, script)
+        if kind is ScriptGlobals:
+            return script_globals, tuple(obj)
+        if self.is_variable and kind in LOCKS:
+            return _new_lock, (LOCKS[kind],)
+        reduce = _reduce_cached if kind is _CACHED_FUNCTION else _reduce_library_state
+        return reduce(obj) or NotImplemented
+
+    def _reduce_function(self, function: FunctionType, script: Script) -> Any:
+        reduced = super().reducer_override(function)
+        # `__name__` does not tell: libraries such as attrs generate methods in changed copies of the script's globals.
+        if reduced is NotImplemented or function.__globals__ is not script.globals:
+            return reduced
+
+        make, (code, _, *arguments), state, *rest = reduced
+        state[1]["__globals__"] = {}
+        self.names |= global_names(code)
+        return make, (code, ScriptGlobals(script.program_id), *arguments), state, *rest
+
+    def _reduce_class(self, kind: type, script: Script) -> Any:
+        _import_module_of(kind)
+        reduced = super().reducer_override(kind)
+        if reduced is NotImplemented or len(reduced) == 2:
+            return reduced
+
+        make, arguments, attributes, *_, fill = reduced
+        attributes[0].pop("__msgspec_cache__", None)  # msgspec keeps an unpicklable object in each class it decodes
+        is_home = script.program_id == PROGRAM_ID
+        if is_home:
+            SENT_CLASSES.add(kind)
+        return make, arguments, (fill, attributes, is_home or kind in RECEIVED_CLASSES), None, None, fill_class
+
+
+def _import_module_of(kind: type) -> None:
+    """As pickle does. cloudpickle would copy a library's class whose module is not imported yet, such as a recarray."""
+    if isinstance(kind.__module__, str) and kind.__module__.partition(".")[0] in sys.modules:
+        with contextlib.suppress(ImportError):
+            import_module(kind.__module__)
+
+
+class ResultPickler(cloudpickle.Pickler):  # type: ignore[misc]
+    """The pickler for what returns to the program. What came from there goes back as a reference."""
+
+    def reducer_override(self, obj: Any) -> Any:
+        if array := reduce_array(obj):
+            return array
+        namespace = adopted()
+        if namespace is not None and namespace.script.name_of(obj):
+            return NotImplemented
+        if not isinstance(obj, type):
+            return super().reducer_override(obj)
+
+        _import_module_of(obj)
         reduced = super().reducer_override(obj)
-        if type(obj) is FunctionType and reduced is not NotImplemented and _is_script(obj.__globals__):
-            self.globals_ref[id(obj.__globals__)][SCRIPT_MARK] = True
-        return reduced
-
-
-def _is_script(namespace: dict[str, Any]) -> bool:
-    """`__name__` does not tell: libraries such as attrs generate methods in changed copies of the script's globals."""
-    return namespace is vars(sys.modules["__main__"]) or SCRIPT_MARK in namespace
+        # cloudpickle finds the original by an id in the arguments, and would then overwrite all of its attributes.
+        return reduced[:2] if obj in RECEIVED_CLASSES and reduced is not NotImplemented else reduced

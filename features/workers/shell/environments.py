@@ -5,20 +5,23 @@ from __future__ import annotations
 import gzip
 import hashlib
 import json
-import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from mesos_actor.features.job_client.shell.requirements import OURS, Requirements, requirements_of
 from mesos_actor.features.workers.environment import REQUIREMENTS_FILE, Environment
 from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE, VERSION, fingerprint
 from mesos_actor.features.workers.shell.modules import target_records
+from mesos_actor.features.workers.shell.process_settings import interpreter_variables
 from mesos_actor.protocol.errors import InvalidInput
 
 if TYPE_CHECKING:
     from mesos_actor.features.jobs.specs.jobs import TaskSpec
+    from mesos_actor.features.workers.shell.program import Program
 
 MAX_REQUIREMENTS_BYTES = 900_000
 """Limit on an environment's compressed requirements. They must fit into one record of the actors' supervisor."""
@@ -75,8 +78,21 @@ def _describe_build(wanted: Requirements, is_for_workers: bool) -> Environment:
     return Environment(json.dumps(description), requirements=packed)
 
 
-def working_directory(task: TaskSpec) -> bytes:
-    """Return where the user's code runs: in `cwd`, beside the files that were sent, or else where the program does."""
-    if task.cwd or task.workdir or task.uris or task.files:
-        return os.fsencode(task.cwd or ".")
-    return bytes(Path.cwd())
+def with_interpreter_variables(task: TaskSpec) -> TaskSpec:
+    """Return the options for a worker whose interpreter starts like this one, unless the user has said otherwise."""
+    return replace(task, env=interpreter_variables() | task.env)
+
+
+def describe_process(
+    task: TaskSpec, environment: Environment, *, has_own_python: bool, runs_top: bool, has_settings: bool = True
+) -> Program:
+    """Describe this process for workers with these options. Raises OSError."""
+    from mesos_actor.features.workers.shell.program import describe_program  # a command needs no pickler
+
+    # Beside the files that were sent, unless the user has named a directory.
+    cwd = task.cwd or ("." if task.workdir or task.uris or task.files else "")
+    requirements = gzip.decompress(environment.requirements).decode() if environment.requirements else ""
+    is_chosen = bool(environment.image) or (has_own_python and not requirements)
+    own_variables = {*task.env, *task.secret_env}
+    checked = None if is_chosen else requirements
+    return describe_program(cwd, own_variables, checked, runs_top=runs_top, has_settings=has_settings)

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from types import ModuleType
+from typing import Any
 
 from mesos_actor.features.workers.environment import digest_of
 from mesos_actor.protocol.errors import InvalidInput
@@ -116,14 +117,19 @@ class OwnModules:
         return data, digest_of(data)
 
 
+def parse(source: bytes | str) -> ast.Module:
+    """Return a module's tree, without repeating the warnings of its compilation. Raises SyntaxError, ValueError."""
+    with _PARSING, warnings.catch_warnings(action="ignore"):
+        return ast.parse(source)
+
+
 def _imports_of(script: Path, root: Path) -> set[Path]:
     """Return the files under `root` that the script imports, directly or indirectly. (The standard library's
     `modulefinder` fails where a directory has no `__init__.py`.)"""
     found: dict[Path, None] = {script: None}
     for path in (waiting := list(found)):
         try:
-            with _PARSING:
-                tree = ast.parse(path.read_bytes())
+            tree = parse(path.read_bytes())
         except (OSError, SyntaxError, ValueError):
             continue  # not Python source, for example a frozen program
         package = path.parent.relative_to(root).parts if path.is_relative_to(root) else ()
@@ -156,6 +162,19 @@ def _files_of(name: tuple[str, ...], root: Path) -> Iterator[Path]:
 
 def _is_own(file: str) -> bool:
     return not file.startswith(_STANDARD) and not is_installed(file)
+
+
+def is_own_module(module: object) -> bool:
+    """Whether a module is one of the program's own, and neither ours nor that of a library."""
+    return is_own_code(getattr(module, "__dict__", {}))
+
+
+def is_own_code(globals_: Mapping[str, object]) -> bool:
+    """Like `is_own_module`, for a module's globals."""
+    file = globals_.get("__file__")
+    spec: Any = globals_.get("__spec__")
+    name = spec.name if getattr(spec, "origin", None) == file is not None else str(globals_.get("__name__"))
+    return isinstance(file, str) and name.partition(".")[0] != OURS and _is_own(file)
 
 
 def is_installed(file: str) -> bool:

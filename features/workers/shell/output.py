@@ -6,16 +6,17 @@ from __future__ import annotations
 
 import contextlib
 import io
-import re
 import sys
+from collections import deque
 from pathlib import Path
 
 MAX_READ_BYTES = 64 << 10
 """Limit on what is forwarded of one stream at a time."""
-NO_CWD = "actors run in a sandbox on hosts that cannot enter your directory"
-"""The start of the line that a worker of actors writes to its stderr if it cannot enter the program's working
-directory.
-"""
+NOTICE = "mesos-actor worker: "
+"""The start of a line that each worker of a program may print, and that the user sees once."""
+MAX_NOTICES = 1_000
+"""Limit on the notices that a program remembers."""
+_shown: deque[str] = deque(maxlen=MAX_NOTICES)
 
 
 class OutputTail:
@@ -47,21 +48,24 @@ class OutputTail:
 def show(origin: str, stdout: bytes, stderr: bytes) -> None:
     """Print each line after its origin, to the streams of the moment: notebooks replace them."""
     for stream, data in ((sys.stdout, stdout), (sys.stderr, stderr)):
-        text = "".join(f"({origin}) {line}\n" for line in data.decode(errors="replace").splitlines())
+        lines = filter(_is_news, data.decode(errors="replace").splitlines())
+        text = "".join(f"({origin}) {line}\n" for line in lines)
         with contextlib.suppress(OSError, ValueError):  # a closed stream must not end the calls
             print(text, end="", file=stream, flush=True)
 
 
-class ActorOutput:
-    """A printer of actors' output in the user's program. Of the workers' NO_CWD lines, it shows only the first."""
+def _is_news(line: str) -> bool:
+    if not line.startswith(NOTICE):
+        return True
+    is_new = line not in _shown
+    if is_new:
+        _shown.append(line)
+    return is_new
 
-    def __init__(self) -> None:
-        self._has_told = False
 
-    def __call__(self, origin: str, stdout: bytes, stderr: bytes) -> None:
-        rest, count = re.subn(f"(?m)^{NO_CWD}.*\n".encode(), b"", stderr)
-        show(origin, stdout, rest if self._has_told else stderr)
-        self._has_told |= count > 0
+def notify(text: str) -> None:
+    """Tell the user something from a worker. The same text from other workers is not shown again."""
+    print(NOTICE + text, file=sys.stderr, flush=True)
 
 
 def print_by_line() -> None:

@@ -50,6 +50,8 @@ class HostStore:
         self._claimed: set[Part] = set()
         self._rest_of_home_bytes = 0
         self._measured_s = -math.inf
+        #: What was free at the last measurement, and what has been promised since.
+        self._home_free_bytes = self._disk_free_bytes = self._promised_bytes = 0
 
     def hold(self, part: Part) -> bool:
         if part in self._claimed:
@@ -118,12 +120,30 @@ class HostStore:
             _unlink(self._directory / name)
 
     def free_bytes(self, parts: list[Part]) -> int:
+        # Visiting every part on the host is only worth it if space is short.
+        free_bytes = min(shutil.disk_usage(self._own().parent).free, self._free_in_home_bytes())
+        if free_bytes >= size_of(parts):
+            self._promised_bytes += size_of(parts)
+            return free_bytes
+
         free_bytes = self._measure_space(parts)
         if free_bytes >= size_of(parts):
             return free_bytes
         self.sweep()
         self._measured_s = -math.inf
         return self._measure_space(parts)
+
+    def _free_in_home_bytes(self) -> int:
+        """Return at most what the home's limit has left, from a recent measurement.
+
+        The host's other workers may have written since. The disk's free space shows that, whoever's files they are.
+        """
+        if not int(os.environ.get(environment.HOME_QUOTA_BYTES, 0)):
+            return sys.maxsize
+        if time.monotonic() - self._measured_s > MEASURE_AGAIN_S:
+            return 0
+        written_bytes = self._disk_free_bytes - shutil.disk_usage(self._own().parent).free
+        return self._home_free_bytes - self._promised_bytes - max(written_bytes, 0)
 
     def _measure_space(self, parts: list[Part]) -> int:
         shared = self._own().parent
@@ -145,7 +165,10 @@ class HostStore:
         if time.monotonic() - self._measured_s > MEASURE_AGAIN_S:
             self._rest_of_home_bytes = _used_bytes(home, without=shared)
             self._measured_s = time.monotonic()
-        return max(0, min(free_bytes, limit_bytes - self._rest_of_home_bytes - others_bytes))
+        self._disk_free_bytes = shutil.disk_usage(shared).free
+        self._home_free_bytes = limit_bytes - self._rest_of_home_bytes - others_bytes
+        self._promised_bytes = size_of(parts)
+        return max(0, min(free_bytes, self._home_free_bytes))
 
     def place(self) -> Place | None:
         return Place(own_boot_id(), bytes(self._own()))

@@ -30,6 +30,9 @@ _INPUTS: ContextVar[Sequence[Any]] = ContextVar("inputs")
 
 def unpickle(manifest: Manifest, read: Callable[[Part], memoryview], load: Callable[..., Any] = pickle.load) -> Any:
     """Return the value, with the values of its handles in their places. Raises whatever the pickle raises."""
+    if load is pickle.load and not (manifest.stream or manifest.buffers or manifest.of_handles):
+        return pickle.loads(manifest.inline)  # noqa: S301 - from the program whose code this process runs
+
     pieces = map(read, manifest.stream) if manifest.stream else [memoryview(manifest.inline)]
     token = _UNPICKLE.set(partial(unpickle, read=read, load=load))
     try:

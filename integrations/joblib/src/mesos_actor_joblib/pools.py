@@ -17,12 +17,21 @@ from mesos_actor_joblib.batches import Batch, run_batch
 Results = Future[list[Any]]
 
 
+class _Executor(ClusterExecutor):
+    """Starts its workers as loky does, which runs no part of the script and carries none of its settings over."""
+
+    _has_settings = False
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**{"run_top": False} | options)
+
+
 class Pool:
     """A `ClusterExecutor` with the arguments `options`, and a thread for joblib's callbacks."""
 
     def __init__(self, options: Mapping[str, Any], threads: int) -> None:
         self.options, self.threads = options, threads
-        self._executor = ClusterExecutor(**options)
+        self._executor = _Executor(**options)
         self._just_reused = False
         # A callback takes the lock of its `Parallel` and advances the user's generator. In the executor's thread, that
         # would stall the links to the master and the workers.
@@ -62,7 +71,7 @@ class Pool:
         except BrokenExecutor:
             if not just_reused:
                 raise
-            self._executor = ClusterExecutor(**self.options)  # its framework was removed between two calls
+            self._executor = _Executor(**self.options)  # its framework was removed between two calls
             future = self._executor.submit(run_batch, batch, self.threads)
         future.add_done_callback(partial(self._on_done, results))
 

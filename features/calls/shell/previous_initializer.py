@@ -1,7 +1,7 @@
-"""Runs an executor's initializer in a call's process, and keeps what it sets up for the calls.
+"""Runs the initializer of a program of 0.7, whose workers may be of this release, and keeps what it sets up.
 
-cloudpickle gives each pickle its own copy of the script's globals, with the submitter's values. After an initializer,
-the script's functions share one namespace instead, and no call's pickle overwrites what the initializer has used.
+Each pickle of such a program has its own copy of the script's globals. After an initializer, the script's functions
+share one namespace instead, and no call's pickle overwrites what the initializer has used.
 """
 
 from __future__ import annotations
@@ -13,9 +13,11 @@ from types import CodeType, FunctionType
 from typing import Any, BinaryIO
 
 from mesos_actor.features.calls.shell.results import InitializerFailed
-from mesos_actor.features.workers.shell.code_pickler import SCRIPT_MARK
 from mesos_actor.features.workers.shell.unpickling import unpickle
 from mesos_actor.features.workers.values import Manifest, Part
+
+SCRIPT_MARK = "__mesos_actor_script__"
+"""A key in the pickled globals of the script's functions."""
 
 
 class Initialized:

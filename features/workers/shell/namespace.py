@@ -1,0 +1,259 @@
+"""A script's namespace in a worker, which lasts as long as the process.
+
+Each call brings the **variables** of the script that it may use; variables.py collects them. A variable replaces the
+process's own value only if the program has changed it. So a generator advances, and a cache fills, from call to call.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import sys
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterable
+from functools import reduce
+from inspect import unwrap
+from types import FunctionType
+from typing import Any, NamedTuple
+
+import msgspec
+
+from mesos_actor.features.workers.shell.unpickling import resolve_handle
+from mesos_actor.features.workers.values import Manifest
+
+PROGRAM_ID = os.urandom(8).hex()
+"""Tells this process's pickles from those of other programs."""
+ABSENT = object()
+"""The value of a variable that is not set."""
+RECEIVED_CLASSES: set[type] = set()
+"""The classes that have come by value, and whose originals the program has."""
+SENT_CLASSES: set[type] = set()
+"""The classes that this program has sent by value. They stay alive, because a result only refers to them."""
+
+Place = tuple[str | int, ...]
+"""A global's name, and the way from there: names of attributes, and positions of a closure's cells."""
+
+
+class Variable(msgspec.Struct, frozen=True, array_like=True):
+    """The program's value of a global, or of an attribute, a default or a cell of a function or class."""
+
+    place: Place
+    manifest: bytes
+    """The pickled value, as a handle has it; empty if it cannot be pickled."""
+    problem: str = ""
+    """Why it cannot be pickled."""
+    refers_to: tuple[str, ...] = ()
+    """The globals that the value holds. If one of them is replaced, so is the value."""
+    aliases: tuple[str, ...] = ()
+    """Those of them that are data, and so have to be named to a pickler."""
+    shape: str = ""
+    """Only for a definition; see `shape_of`."""
+
+
+class Script(NamedTuple):
+    """The globals of a program's script, at home or in a worker."""
+
+    program_id: str
+    globals: dict[str, Any]
+
+    def name_of(self, value: Any) -> str:
+        """Return the qualified name of a **definition**: a function or class that the script has under its own name.
+        Empty for any other value."""
+        if not callable(value):
+            return ""
+        attributes = {} if isinstance(value, type | FunctionType) else getattr(value, "__dict__", None)
+        if attributes:  # a wrapper, such as that of `lru_cache`
+            module, name = attributes.get("__module__"), attributes.get("__qualname__")
+        elif isinstance(value, type | FunctionType):
+            module, name = value.__module__, value.__qualname__
+        else:
+            return ""
+        return name if module == "__main__" and isinstance(name, str) and self.find(name) is value else ""
+
+    def find(self, qualified_name: str) -> Any:
+        """Return what has that name, or ABSENT."""
+        first, *rest = qualified_name.split(".")
+        return reduce(lambda owner, name: getattr(owner, name, ABSENT), rest, self.globals.get(first, ABSENT))
+
+
+def own_script() -> Script:
+    """Return the script of this process."""
+    return Script(PROGRAM_ID, vars(sys.modules["__main__"]))
+
+
+def shape_of(definition: Any) -> str:
+    """Return the lines at which a definition's code begins. They tell whether two processes that have run one script
+    mean the same definition by a name."""
+    if isinstance(definition, type):
+        functions = [value for value in vars(definition).values() if type(value) is FunctionType]
+        own = [function for function in functions if function.__qualname__.startswith(definition.__qualname__)]
+        return f"class {sorted(function.__code__.co_firstlineno for function in own)}"
+
+    layers: list[Any] = []
+    layers.append(unwrap(definition, stop=layers.append))
+    return f"def {[layer.__code__.co_firstlineno if type(layer) is FunctionType else 0 for layer in layers]}"
+
+
+def read_place(owner: Any, step: str | int) -> Any:
+    """Return one step of a place, or ABSENT. `owner` may be the dict of the globals."""
+    if type(owner) is dict:
+        return owner.get(step, ABSENT)
+    if isinstance(step, str):
+        return vars(owner).get(step, ABSENT) if isinstance(owner, type) else getattr(owner, step, ABSENT)
+    try:
+        return owner.__closure__[step].cell_contents
+    except (AttributeError, TypeError, IndexError, ValueError):  # the last: an empty cell
+        return ABSENT
+
+
+def _write_place(owner: Any, step: str | int, value: Any) -> None:
+    if type(owner) is dict:
+        owner[step] = value
+    elif isinstance(step, str):
+        setattr(owner, step, value)
+    else:
+        owner.__closure__[step].cell_contents = value
+
+
+class _Seen(NamedTuple):
+    variable: Variable
+    owner: Any
+    loads: tuple[int, ...]
+
+
+class Namespace:
+    """A worker's copy of one program's script."""
+
+    def __init__(self, script: Script) -> None:
+        self.script = script
+        self.missing: dict[str, str] = {}
+        """Why the process lacks some globals that the program has."""
+        self._seen: dict[Place, _Seen] = {}
+        self._loads = Counter[str]()
+        self._pinned: set[Place] = set()
+        self._table = b""
+        self._lock = threading.RLock()
+
+    def update(self, table: bytes, *, only_new: bool = False) -> None:
+        """Take the encoded variables of a call. `only_new`: they may be older than those that the process has."""
+        with self._lock:
+            if table == self._table:
+                return
+            self._table = b""
+            for variable in _VARIABLES.decode(table):
+                if not (only_new and variable.place in self._seen):
+                    self.take(variable)
+            if not only_new:
+                self._table = table
+
+    def take(self, variable: Variable) -> None:
+        """Set a variable, unless the process has it already. Raises whatever its pickle raises."""
+        place = variable.place
+        owner = reduce(read_place, place[:-1], self.script.globals)
+        if owner is ABSENT or (place in self._pinned and not variable.shape):
+            return
+        seen = _Seen(variable, owner, tuple(self._loads[name] for name in variable.refers_to))
+        before = self._seen.get(place)
+        is_first = before is None or before.owner is not owner
+        if before is not None and not is_first and (before.variable, before.loads) == (variable, seen.loads):
+            return
+
+        own = read_place(owner, place[-1])
+        if not variable.manifest:
+            if own is ABSENT and len(place) == 1:
+                name = str(place[0])
+                self.missing[name] = "; ".join(filter(None, (variable.problem, self.missing.get(name))))
+        elif not (is_first and own is not ABSENT and self._is_equal(own, variable)):
+            _write_place(owner, place[-1], resolve_handle(variable.manifest))
+            self._loads[str(place[0])] += len(place) == 1
+        self._seen[place] = seen
+
+    def _is_equal(self, own: Any, variable: Variable) -> bool:
+        """The process's own value is better than a copy: other things that the top has made may hold it."""
+        if variable.shape:
+            return self.script.name_of(own) == variable.place[0] and shape_of(own) == variable.shape
+
+        from mesos_actor.features.workers.shell.parcels import short_pickle  # which needs this module
+
+        sent = msgspec.msgpack.decode(variable.manifest, type=Manifest)
+        return not sent.parts and short_pickle(own, self.script, variable.aliases, len(sent.inline)) == sent.inline
+
+    def pin(self, names: Iterable[str]) -> None:
+        """Let these globals belong to this process, whatever the program sends."""
+        self._pinned.update((name,) for name in names if name in self.script.globals)
+
+    def initialize(self, run: Callable[[], None]) -> None:
+        """Run an initializer. The data that it uses or sets then belong to this process."""
+        before = dict(self.script.globals)
+        run()
+        self._pinned.update(self._seen)
+        self.pin(name for name, value in self.script.globals.items() if before.get(name, ABSENT) is not value)
+
+
+_VARIABLES = msgspec.msgpack.Decoder(list[Variable])
+_NAMESPACES: dict[str, Namespace] = {}
+_adopted: list[Namespace] = []
+
+
+def namespace_of(program_id: str) -> Namespace:
+    """Return the namespace of a program. Any program may pass a handle to an actor, so a worker can have several."""
+    if program_id not in _NAMESPACES:
+        _NAMESPACES[program_id] = Namespace(Script(program_id, {"__name__": "__main__"}))
+    return _NAMESPACES[program_id]
+
+
+def adopt(script: Script) -> Namespace:
+    """Note the script that has become this worker's `__main__`."""
+    _adopted[:] = [_NAMESPACES.setdefault(script.program_id, Namespace(script))]
+    return _adopted[0]
+
+
+def adopted() -> Namespace | None:
+    """Return the namespace of the program for which this process works."""
+    return _adopted[0] if _adopted else None
+
+
+def explain(error: BaseException) -> None:
+    """Add to a NameError why the process lacks that global."""
+    namespace = adopted()
+    if isinstance(error, NameError) and namespace and (why := namespace.missing.get(error.name or "")):
+        error.add_note(f"the worker lacks the script's {error.name}: {why}. Make it in an initializer, or in the call")
+
+
+# -- what pickles call -------------------------------------------------------------------------------------------------
+
+
+def bind(program_id: str, table: bytes, only_new: bool) -> None:
+    """Give a worker the variables that the rest of the pickle may use."""
+    if program_id != PROGRAM_ID:
+        namespace_of(program_id).update(table, only_new=only_new)
+
+
+def script_globals(program_id: str) -> dict[str, Any]:
+    """Return the globals for a function of the script that comes by value."""
+    return (own_script() if program_id == PROGRAM_ID else namespace_of(program_id).script).globals
+
+
+def find(program_id: str, name: str) -> Any:
+    """Return a global of the script, or something inside it. Raises NameError."""
+    found = Script(program_id, script_globals(program_id)).find(name)
+    if found is ABSENT:
+        raise NameError(f"name {name!r} is not defined", name=name.partition(".")[0])
+    return found
+
+
+def find_or_load(name: str, pickled: bytes) -> Any:
+    """Return the script's definition if this process has the script, and otherwise a copy of it."""
+    namespace = adopted()
+    found = namespace.script.find(name) if namespace else ABSENT
+    return pickle.loads(pickled) if found is ABSENT else found  # noqa: S301 - from a parent or a child of this process
+
+
+def fill_class(kind: type, state: tuple[Callable[[type, Any], None], Any, bool]) -> None:
+    """Set the attributes of a class that comes by value, but never those of the program's original."""
+    fill, attributes, program_has_it = state
+    if kind not in SENT_CLASSES:
+        fill(kind, attributes)
+        if program_has_it:
+            RECEIVED_CLASSES.add(kind)

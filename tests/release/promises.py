@@ -61,7 +61,18 @@ from mesos_actor.features.user_actors.shell.cluster import _Portable
 from mesos_actor.features.user_actors.state import _Receipts
 from mesos_actor.features.user_actors.supervisor import NamespaceSpec
 from mesos_actor.features.workers import values
-from mesos_actor.features.workers.shell import arrays, unpickling
+from mesos_actor.features.workers.shell import (
+    arrays,
+    code_pickler,
+    folder,
+    module_settings,
+    namespace,
+    process_settings,
+    program,
+    script,
+    top,
+    unpickling,
+)
 from mesos_actor.isolation.devices.selection import _Bindings
 from mesos_actor.isolation.disk.isolator import DiskRecord
 from mesos_actor.isolation.images import store
@@ -154,6 +165,10 @@ PICKLED = (
     arrays._make_typed_storage,
     results._rebuilt,
     _Portable,
+    # The code of a detached actor is stored, so these stay for good.
+    *(namespace.bind, namespace.find, namespace.script_globals, namespace.fill_class, program.enter),
+    *(program.Program, folder.Folder, top.Plan, script.Top, module_settings.Setting, process_settings._Handler),
+    *(code_pickler.find_export, code_pickler._cache_again, code_pickler._dispatch_again, code_pickler._new_lock),
 )
 """The private names that the library puts into pickles."""
 

@@ -141,6 +141,9 @@ def _imported_by_name() -> dict[str, set[str]]:
     return {
         "mesos_actor.apps.cli.commands": {f"mesos_actor.apps.cli.{module}" for module in commands},
         "mesos_actor.features.slurm.shell.main": slurm_shell,
+        # These load the modules of users and of libraries.
+        "mesos_actor.features.workers.shell.code_pickler": set(),
+        "mesos_actor.features.workers.shell.process_settings": set(),
     }
 
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 import torch
 
-from mesos_actor.features.calls.shell.pickling import CallPickler
 from mesos_actor.features.calls.shell.results import opened, raised, returned
 from mesos_actor.features.calls.shell.wire import WorkerSettings
+from mesos_actor.features.workers.shell.parcels import CallPickler
 
 CUTS: dict[str, Callable[[Any], Any]] = {
     "row": lambda whole: whole[7],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import fcntl
 import gc
 import io
@@ -13,6 +14,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import FunctionType, ModuleType
+from typing import Any
 
 import msgspec
 import zmq
@@ -30,7 +32,8 @@ from mesos_actor.features.workers.shell.store import HostStore
 from mesos_actor.features.workers.shell.unpacking import unpack_modules
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import ConfigError, LocalError
-from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.ids import Address, TaskId
+from mesos_actor.protocol.messages.values import Task
 from mesos_actor.runtime.session import run_executor
 from mesos_actor.transport.lane import SharedLaneListener
 from mesos_actor.transport.routing.routes import Routes
@@ -151,6 +154,28 @@ def _is_written_file(descriptor: int) -> bool:
         return False
 
 
+class _InOneContext(ActorExecutor):
+    """Runs all turns in one context. `decimal` and NumPy keep their settings there, and asyncio gives each of its
+    callbacks a copy."""
+
+    _context = contextvars.Context()
+
+    def on_launch(self, task: Task) -> None:
+        self._context.run(super().on_launch, task)
+
+    def on_kill(self, task_id: TaskId, grace_s: float) -> None:
+        self._context.run(super().on_kill, task_id, grace_s)
+
+    def on_message(self, data: bytes) -> None:
+        self._context.run(super().on_message, data)
+
+    def on_posted(self, value: Any) -> None:
+        self._context.run(super().on_posted, value)
+
+    def on_timer(self, name: str) -> None:
+        self._context.run(super().on_timer, name)
+
+
 def main() -> None:
     """Run as the executor that an agent has started."""
     print_by_line()
@@ -159,4 +184,4 @@ def main() -> None:
         def make_platform(executor: ActorExecutor, assignment: Assignment) -> WorkerPlatform:
             return opened.enter_context(contextlib.closing(WorkerPlatform(executor, assignment)))
 
-        run_executor(ActorExecutor(make_platform))
+        run_executor(_InOneContext(make_platform))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import dis
+import functools
 import random
 import re
 import sys
@@ -96,9 +97,10 @@ def _reduce_library_state(value: Any) -> Reduced:
     kind = type(value)
     if kind in (MethodType, BuiltinMethodType) or kind.__name__ == "cython_function_or_method":
         # `random.random` is a method of a hidden generator.
+        name = getattr(value, "__name__", "")
         for module in _packages_of(type(getattr(value, "__self__", None))):
-            if vars(module).get(value.__name__) is value:
-                return find_export, (module.__name__, value.__name__)
+            if vars(module).get(name) is value:
+                return find_export, (module.__name__, name)
     elif kind.__module__ == "multiprocessing.managers" and hasattr(value, "_token"):
         raise TypeError("a proxy of a multiprocessing Manager works only on the manager's host; use an actor")
     elif kind is random.SystemRandom:
@@ -121,6 +123,13 @@ def _reduce_cached(wrapper: Any) -> Reduced:
     if getattr(wrapper, "__module__", None) != "__main__" and "<locals>" not in wrapper.__qualname__:
         return None
     return _cache_again, (wrapper.cache_parameters(), wrapper.__wrapped__)
+
+
+def _dispatch_again(registry: dict[type, Any]) -> Any:
+    dispatcher = functools.singledispatch(registry[object])
+    for kind, function in registry.items():
+        dispatcher.register(kind, function)
+    return dispatcher
 
 
 def _new_lock(is_reentrant: bool) -> Any:
@@ -181,6 +190,8 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def _reduce_function(self, function: FunctionType, script: Script) -> Any:
         reduced = super().reducer_override(function)
+        if reduced is not NotImplemented and function.__globals__ is vars(functools) and "registry" in vars(function):
+            return _dispatch_again, (dict(vars(function)["registry"]),)
         # `__name__` does not tell: libraries such as attrs generate methods in changed copies of the script's globals.
         if reduced is NotImplemented or function.__globals__ is not script.globals:
             return reduced

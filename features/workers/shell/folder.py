@@ -13,14 +13,15 @@ import sys
 import tempfile
 import threading
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
-from types import FrameType
+from types import FrameType, ModuleType
 from typing import Any, NamedTuple
 
 from mesos_actor.features.workers.shell.modules import is_own_code
 from mesos_actor.features.workers.shell.side_effects import WRITING_FLAGS
+from mesos_actor.features.workers.shell.unpacking import MODULES_DIRECTORY
 
 MAX_ENTRIES = 1_000
 """Limit on the entries of the program's folder whose checksums are sent."""
@@ -46,22 +47,31 @@ class Folder(NamedTuple):
     entries: frozenset[int]
     """The checksums of the names in that directory."""
     script_folder: str
+    beside_modules: frozenset[int]
+    """The checksums of the names in the folders of the program's own modules."""
 
 
-def describe_folder(named: str) -> Folder:
+def describe_folder(named: str, modules: Iterable[ModuleType]) -> Folder:
     """Describe the directory that the user has `named`, or else the program's own. Raises OSError."""
+    if _guards and not named:  # an executor inside a call
+        return _guards[0].folder
     file = getattr(sys.modules["__main__"], "__file__", None)
     script_folder = str(Path(file).absolute().parent) if file and is_own_code(vars(sys.modules["__main__"])) else ""
+    beside_modules = _checksums_in({Path(module.__file__ or "").parent for module in modules}, data_only=True)
     if named:
-        return Folder(named, None, frozenset(), script_folder)
-    if _guards:  # an executor inside a call
-        return _guards[0].folder
+        return Folder(named, None, frozenset(), script_folder, beside_modules)
 
     found = Path.cwd().stat()
-    entries: frozenset[int] = frozenset()
-    with contextlib.suppress(PermissionError), os.scandir() as listing:
-        entries = frozenset(_checksum(entry.name) for entry in islice(listing, MAX_ENTRIES))
-    return Folder(str(Path.cwd()), (found.st_ino, found.st_ctime_ns), entries, script_folder)
+    entries = _checksums_in([Path()], data_only=False)
+    return Folder(str(Path.cwd()), (found.st_ino, found.st_ctime_ns), entries, script_folder, beside_modules)
+
+
+def _checksums_in(folders: Iterable[Path], *, data_only: bool) -> frozenset[int]:
+    names: list[str] = []
+    for folder in folders:
+        with contextlib.suppress(PermissionError, FileNotFoundError, NotADirectoryError), os.scandir(folder) as listing:
+            names += (entry.name for entry in islice(listing, MAX_ENTRIES))
+    return frozenset(_checksum(name) for name in names if not (data_only and name.endswith((".py", "__pycache__"))))
 
 
 def _checksum(name: str) -> int:
@@ -90,8 +100,9 @@ def enter_folder(folder: Folder, sandbox: Path) -> None:
     absent = [
         path for path in (folder.path, folder.script_folder) if path.startswith("/") and not os.access(path, os.X_OK)
     ]
-    if empty or absent:
-        _guards.append(_Guard(folder, empty, absent))
+    modules = f"{sandbox / MODULES_DIRECTORY}/" if folder.beside_modules else ""
+    if empty or absent or modules:
+        _guards.append(_Guard(folder, empty, absent, modules))
 
 
 def forget_misses() -> None:
@@ -108,9 +119,11 @@ def check_folder() -> None:
 
 
 class _Guard:
-    """`empty` is the directory that stands in for the working directory, if any. The host has no folder `absent`."""
+    """`empty` is the directory that stands in for the working directory, if any. The host has no folder `absent`.
+    The program's own modules are below `modules`, without the files that lie beside them at home."""
 
-    def __init__(self, folder: Folder, empty: str, absent: list[str]) -> None:
+    def __init__(self, folder: Folder, empty: str, absent: list[str], modules: str) -> None:
+        self._modules = modules
         self.folder = folder
         self.miss: str | None = None
         self._empty = empty
@@ -152,7 +165,12 @@ class _Guard:
         if not isinstance(given, str | bytes | os.PathLike) or threading.get_ident() in self._busy_threads:
             return
         path = os.fsdecode(given)
-        if path.startswith("/"):
+        if self._modules and path.startswith(self._modules):
+            names = path[len(self._modules) :].split("/")
+            if self.folder.beside_modules.isdisjoint(map(_checksum, names)) or os.access(path, os.F_OK):
+                return
+            relative = "/".join(names)
+        elif path.startswith("/"):
             prefix = next((prefix for prefix in self._prefixes if f"{path}/".startswith(prefix)), None)
             if prefix is None:
                 return
@@ -195,11 +213,9 @@ class _Guard:
         return written[0].name if written else None
 
     def _error(self, path: str) -> FolderMissing:
-        folder = self.folder.path if self._empty else self.folder.script_folder
         return FolderMissing(
-            f"{path!r} is used in the folder {folder}, which the host {os.uname().nodename} does not share. Send input "
-            'with workdir=".", and name it by a relative path; return output as a result. For scratch files, '
-            'give cwd="."'
+            f"{path!r} belongs in your folder, which the host {os.uname().nodename} does not share. Send input with "
+            'workdir=".", and name it by a relative path; return output as a result. For scratch files, give cwd="."'
         )
 
 

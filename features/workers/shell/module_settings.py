@@ -1,7 +1,7 @@
 """Carries what a program has changed in its own modules, as by `settings.THRESHOLD = 0.9` or `config.load(arguments)`.
 
-A worker imports those modules anew. What a module computes at its import, such as its own path or a device, is right
-for each host. So only a variable travels that begins as a constant, and no longer has that value.
+A worker imports those modules anew, and then takes the program's small values where its own differ. It keeps what
+describes its host, such as a module's path, a device or the number of cores.
 """
 
 from __future__ import annotations
@@ -9,26 +9,29 @@ from __future__ import annotations
 import ast
 import contextlib
 import pickle
+import re
 import sys
 from collections import Counter
 from collections.abc import Iterator
 from enum import Enum
 from functools import cache, reduce
-from importlib import import_module
 from importlib.util import decode_source
 from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from mesos_actor.features.job_client.shell_variables import looks_like_credential
+from mesos_actor.features.job_client.shell_variables import holds_credential
 from mesos_actor.features.workers.shell.modules import MAX_LOOKED_AT, is_own_module, parse
 from mesos_actor.features.workers.shell.namespace import ABSENT, Script, own_script, read_place
 from mesos_actor.features.workers.shell.parcels import short_pickle
-from mesos_actor.features.workers.shell.script import bound_names
+from mesos_actor.features.workers.shell.script import GENERATORS, bound_names
 
 MAX_SETTING_BYTES = 64 << 10
 """Limit on one variable. A larger one is a cache or a model, which each process makes for itself."""
-_UNKNOWN = object()
+_DESCRIBES_HOST = re.compile(
+    r"__file__|__path__|resources|cwd|getcwd|home|expanduser|tempfile|platform|gethostname|uname|getpid|uuid\d?|which"
+    r"|executable|cpu_count|sched_getaffinity|psutil|cuda|mps|\w*devices|device_count"
+).fullmatch
 
 
 class Setting(NamedTuple):
@@ -69,55 +72,77 @@ def source_of(module: ModuleType) -> str:
         return ""
 
 
+class _Analysis(NamedTuple):
+    literals: dict[tuple[str, ...], Any]
+    """The variables that are set once, to a literal."""
+    of_the_host: set[str]
+
+
 @cache
-def _first_values(module: ModuleType) -> dict[tuple[str, ...], Any]:
-    """Return the variables that begin as a constant, each with that constant, or with _UNKNOWN if a class is called."""
+def _analyse(module: ModuleType) -> _Analysis:
     try:
         tree = parse(source_of(module))
     except (SyntaxError, ValueError):  # it has been edited since its import
-        return {}
-    declared = {(name,) for node in ast.walk(tree) if isinstance(node, ast.Global) for name in node.names}
-    at_import = {(name,) for name in bound_names(tree)}
-    return dict.fromkeys(sorted(declared - at_import), _UNKNOWN) | dict(_constants_in(tree.body, ()))
+        tree = ast.Module([], [])
+
+    of_the_host: set[str] = set()
+    for node in _statements_in(tree.body):
+        words = {str(getattr(part, "id", None) or getattr(part, "attr", "")) for part in ast.walk(node)}
+        if not words.isdisjoint(of_the_host) or any(map(_DESCRIBES_HOST, words)) or _makes_own_generator(node):
+            of_the_host |= bound_names(node)
+    return _Analysis(dict(_literals_in(tree.body, ())), of_the_host)
 
 
-def _constants_in(body: list[ast.stmt], owner: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Any]]:
+def _statements_in(body: list[ast.stmt]) -> Iterator[ast.stmt]:
+    for node in body:
+        if isinstance(node, ast.ClassDef):
+            yield from _statements_in(node.body)
+        elif not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Import | ast.ImportFrom):
+            yield node
+
+
+def _makes_own_generator(node: ast.stmt) -> bool:
+    match getattr(node, "value", None):
+        case ast.Call(ast.Name(maker) | ast.Attribute(attr=maker), [], []):
+            return maker in GENERATORS
+    return False
+
+
+def _literals_in(body: list[ast.stmt], owner: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Any]]:
     counts = Counter(name for node in body for name in bound_names(node))
     for node in body:
         match node:
-            case ast.ClassDef(name=name, body=inner) if counts[name] == 1:
-                yield from _constants_in(inner, (*owner, name))
+            case ast.ClassDef(name=name, body=inner):
+                yield from _literals_in(inner, (*owner, name))
             case ast.Assign([ast.Name(name)], value) | ast.AnnAssign(ast.Name(name), value=ast.expr() as value):
-                if counts[name] == 1 and not name.startswith("__") and (first := _constant(value)) is not ABSENT:
-                    yield (*owner, name), first
+                with contextlib.suppress(ValueError, TypeError):  # it is no literal
+                    yield from [((*owner, name), ast.literal_eval(value))] if counts[name] == 1 else []
 
 
-def _constant(node: ast.expr) -> Any:
-    match node:
-        case ast.Call(ast.Name(name) | ast.Attribute(ast.Name(), name), arguments, keywords):
-            is_container = name in ("dict", "list", "set", "defaultdict", "deque") or name[0].isupper()
-            parts = [*arguments, *(keyword.value for keyword in keywords)]
-            is_fixed = all(_constant(part) is not ABSENT or ast.unparse(part) in ("list", "int") for part in parts)
-            return _UNKNOWN if is_container and is_fixed and name not in ("Random", "RandomState") else ABSENT
-    try:
-        return ast.literal_eval(node)
-    except (ValueError, TypeError):
-        return ABSENT
+def _data_of(module: ModuleType) -> Iterator[tuple[tuple[str, ...], Any]]:
+    """Yield the variables of a module, and those of its plain classes."""
+    for name, value in list(vars(module).items()):
+        if type(value) is type and value.__module__ == module.__name__:
+            attributes = ((key, inner) for key, inner in list(vars(value).items()) if not key.startswith("__"))
+            yield from (((name, key), inner) for key, inner in attributes if not hasattr(type(inner), "__get__"))
+        elif not (name.startswith("__") or callable(value) or isinstance(value, ModuleType)):
+            yield (name,), value
 
 
 def read_module_settings(modules: list[ModuleType]) -> list[Setting]:
-    """Return the variables of these modules that may have changed since their import."""
+    """Return the variables of these modules that a worker's import may give other values."""
     script = own_script()
+    # Another module may have imported such a variable by its name.
+    of_the_host = {name for module in modules for name in _analyse(module).of_the_host}
     settings = []
     for module in modules:
-        for place, first in _first_values(module).items():
-            owner = reduce(read_place, place[:-1], vars(module))
-            if type(owner) not in (dict, type) or looks_like_credential(place[-1]):
+        literals = _analyse(module).literals
+        for place, value in _data_of(module):
+            first = literals.get(place, ABSENT)
+            if place[-1] in of_the_host or (type(value) is type(first) and _is_equal(value, first)):
                 continue
-            value = read_place(owner, place[-1])
-            if value is ABSENT or (first is not _UNKNOWN and type(value) is type(first) and _is_equal(value, first)):
-                continue
-            if pickled := short_pickle(value, script, (), MAX_SETTING_BYTES):
+            pickled = short_pickle(value, script, (), MAX_SETTING_BYTES)
+            if pickled and not holds_credential(place[-1], pickled):
                 settings.append(Setting(module.__name__, place, pickled))
     return settings
 
@@ -143,7 +168,7 @@ class ModuleSettings:
         ready = [setting for setting in self._waiting if setting.module in sys.modules]
         self._waiting = [setting for setting in self._waiting if setting.module not in sys.modules]
         for setting in ready:
-            owner = reduce(read_place, setting.place[:-1], vars(import_module(setting.module)))
+            owner = reduce(read_place, setting.place[:-1], vars(sys.modules[setting.module]))
             own = read_place(owner, setting.place[-1])
             if own is ABSENT or short_pickle(own, self._script, (), len(setting.pickled)) != setting.pickled:
                 # A value of a class that only the script has stays at home if no call has brought that class.

@@ -149,6 +149,15 @@ def _imported_names(tree: ast.Module, package: tuple[str, ...]) -> Iterator[tupl
             base = package[: len(package) + 1 - node.level] if node.level else ()
             base += tuple(node.module.split(".")) if node.module else ()
             yield from ((*base, alias.name) for alias in node.names)
+        elif isinstance(node, ast.Call) and _called_name(node) in ("import_module", "__import__"):
+            # Of a computed name, such as `"plugins." + name`, the package is known, and a small one is sent whole.
+            texts = (part.value for part in ast.walk(node) if isinstance(part, ast.Constant))
+            names = (tuple(filter(str.isidentifier, text.split("."))) for text in texts if isinstance(text, str))
+            yield from filter(None, names)
+
+
+def _called_name(call: ast.Call) -> str:
+    return str(getattr(call.func, "attr", None) or getattr(call.func, "id", ""))
 
 
 def _files_of(name: tuple[str, ...], root: Path) -> Iterator[Path]:

@@ -11,7 +11,7 @@ import pickle
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import reduce
 from inspect import unwrap
 from types import FunctionType
@@ -62,14 +62,12 @@ class Script(NamedTuple):
         Empty for any other value."""
         if not callable(value):
             return ""
-        attributes = {} if isinstance(value, type | FunctionType) else getattr(value, "__dict__", None)
-        if attributes:  # a wrapper, such as that of `lru_cache`
-            module, name = attributes.get("__module__"), attributes.get("__qualname__")
-        elif isinstance(value, type | FunctionType):
-            module, name = value.__module__, value.__qualname__
-        else:
-            return ""
-        return name if module == "__main__" and isinstance(name, str) and self.find(name) is value else ""
+        if isinstance(value, type | FunctionType):
+            name = value.__qualname__ if value.__module__ == "__main__" else None
+        else:  # a wrapper, such as that of `lru_cache`
+            attributes = getattr(value, "__dict__", {})
+            name = attributes.get("__qualname__") if attributes.get("__module__") == "__main__" else None
+        return name if isinstance(name, str) and self.find(name) is value else ""
 
     def find(self, qualified_name: str) -> Any:
         """Return what has that name, or ABSENT."""
@@ -116,6 +114,9 @@ def _write_place(owner: Any, step: str | int, value: Any) -> None:
         owner.__closure__[step].cell_contents = value
 
 
+ShortPickle = Callable[[Any, Script, Sequence[str], int], bytes | None]
+
+
 class _Seen(NamedTuple):
     variable: Variable
     owner: Any
@@ -123,10 +124,11 @@ class _Seen(NamedTuple):
 
 
 class Namespace:
-    """A worker's copy of one program's script."""
+    """A worker's copy of one program's script. With `short_pickle`, it compares the values that it has made itself."""
 
-    def __init__(self, script: Script) -> None:
+    def __init__(self, script: Script, short_pickle: ShortPickle | None = None) -> None:
         self.script = script
+        self._short_pickle = short_pickle
         self.missing: dict[str, str] = {}
         """Why the process lacks some globals that the program has."""
         self._seen: dict[Place, _Seen] = {}
@@ -174,10 +176,10 @@ class Namespace:
         if variable.shape:
             return self.script.name_of(own) == variable.place[0] and shape_of(own) == variable.shape
 
-        from mesos_actor.features.workers.shell.parcels import short_pickle  # which needs this module
-
         sent = msgspec.msgpack.decode(variable.manifest, type=Manifest)
-        return not sent.parts and short_pickle(own, self.script, variable.aliases, len(sent.inline)) == sent.inline
+        if sent.parts or self._short_pickle is None:
+            return False
+        return self._short_pickle(own, self.script, variable.aliases, len(sent.inline)) == sent.inline
 
     def pin(self, names: Iterable[str]) -> None:
         """Let these globals belong to this process, whatever the program sends."""
@@ -203,10 +205,11 @@ def namespace_of(program_id: str) -> Namespace:
     return _NAMESPACES[program_id]
 
 
-def adopt(script: Script) -> Namespace:
-    """Note the script that has become this worker's `__main__`."""
-    _adopted[:] = [_NAMESPACES.setdefault(script.program_id, Namespace(script))]
-    return _adopted[0]
+def adopt(namespace: Namespace) -> Namespace:
+    """Note the namespace that has become this worker's `__main__`."""
+    _NAMESPACES[namespace.script.program_id] = namespace
+    _adopted[:] = [namespace]
+    return namespace
 
 
 def adopted() -> Namespace | None:
@@ -217,8 +220,12 @@ def adopted() -> Namespace | None:
 def explain(error: BaseException) -> None:
     """Add to a NameError why the process lacks that global."""
     namespace = adopted()
-    if isinstance(error, NameError) and namespace and (why := namespace.missing.get(error.name or "")):
+    if not isinstance(error, NameError) or namespace is None:
+        return
+    if why := namespace.missing.get(error.name or ""):
         error.add_note(f"the worker lacks the script's {error.name}: {why}. Make it in an initializer, or in the call")
+    else:
+        error.add_note("a worker has the globals that the call's functions name, and those of a script's top")
 
 
 # -- what pickles call -------------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from pathlib import Path
 
 MAX_READ_BYTES = 64 << 10
 """Limit on what is forwarded of one stream at a time."""
-NOTICE = "mesos-actor worker: "
+NOTICE = "note from a worker: "
 """The start of a line that each worker of a program may print, and that the user sees once."""
 MAX_NOTICES = 1_000
 """Limit on the notices that a program remembers."""

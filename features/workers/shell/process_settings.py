@@ -127,8 +127,19 @@ def _make_handler(described: _Handler) -> logging.Handler:
     return handler
 
 
+def _append_only(handler: logging.Handler) -> None:
+    """A handler with the mode "w" would write over what the workers append to its file."""
+    if isinstance(handler, logging.FileHandler) and handler.stream and not handler.stream.closed and os.name == "posix":
+        import fcntl
+
+        fcntl.fcntl(handler.stream, fcntl.F_SETFL, fcntl.fcntl(handler.stream, fcntl.F_GETFL) | os.O_APPEND)
+
+
 def _get_loggers(_module: Any) -> tuple[int, dict[str, tuple[Any, ...]]]:
     loggers = {"": logging.root} | dict(logging.root.manager.loggerDict)
+    for logger in loggers.values():
+        for handler in getattr(logger, "handlers", ()):
+            _append_only(handler)
     described = {
         name: (logger.level, logger.propagate, logger.disabled, list(map(_describe_handler, logger.handlers)))
         for name, logger in loggers.items()

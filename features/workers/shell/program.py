@@ -28,6 +28,7 @@ from mesos_actor.features.workers.shell.module_settings import (
     used_modules,
 )
 from mesos_actor.features.workers.shell.namespace import PROGRAM_ID, Namespace, Script, adopt, own_script
+from mesos_actor.features.workers.shell.parcels import short_pickle
 from mesos_actor.features.workers.shell.process_settings import apply_settings, named_variables, read_settings
 from mesos_actor.features.workers.shell.versions import OtherVersion, VersionCheck, describe_versions
 
@@ -69,7 +70,7 @@ def describe_program(
         PROGRAM_ID,
         {name: main[name] for name in ("__file__", "__package__") if isinstance(main.get(name), str)},
         list(map(str, sys.argv)),
-        describe_folder(cwd),
+        describe_folder(cwd, modules),
         {} if requirements is None else describe_versions(requirements),
         {name: value for name, value in variables.items() if name not in own_variables},
         found and top.plan(found),
@@ -126,7 +127,7 @@ def _become_main(program: Program) -> Namespace:
     vars(main).update(program.main, __spec__=own.__spec__, __builtins__=builtins)
     sys.modules["__mesos_actor_main__"] = own  # a module's globals are cleared with its last reference
     sys.modules["__main__"] = sys.modules["__mp_main__"] = main
-    return adopt(Script(program.program_id, vars(main)))
+    return adopt(Namespace(Script(program.program_id, vars(main)), short_pickle))
 
 
 _entered: list[Entered | Exception] = []

@@ -20,12 +20,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from mesos_actor.features.job_client.shell_variables import looks_like_credential
+from mesos_actor.features.job_client.shell_variables import holds_credential
 from mesos_actor.features.workers.shell.namespace import ABSENT, Namespace, own_script
 from mesos_actor.features.workers.shell.output import notify
 from mesos_actor.features.workers.shell.parcels import short_pickle
 from mesos_actor.features.workers.shell.script import Top, bound_names, unseeded_generators
 from mesos_actor.features.workers.shell.side_effects import Guard, Stopped, acts_unannounced
+from mesos_actor.features.workers.shell.unpacking import MODULES_DIRECTORY
 from mesos_actor.features.workers.values import SCALARS
 
 MAX_STAND_IN_BYTES = 64 << 10
@@ -56,9 +57,8 @@ def plan(top: Top) -> Plan:
 
     stand_ins = {}
     for name in sorted(assigned & read & script.globals.keys()):
-        if not looks_like_credential(name) and (
-            data := short_pickle(script.find(name), script, (), MAX_STAND_IN_BYTES)
-        ):
+        data = short_pickle(script.find(name), script, (), MAX_STAND_IN_BYTES)
+        if data and not holds_credential(name, data):
             stand_ins[name] = data
 
     # After a seed, computing a value may move the generator from which the calls go on.
@@ -104,7 +104,7 @@ def run(plan: Plan, namespace: Namespace, sandbox: Path) -> None:
     futures = (alias.name for node in statements if getattr(node, "module", "") == "__future__" for alias in node.names)  # type: ignore[attr-defined]
     flags = sum({getattr(__future__, name).compiler_flag for name in futures})
     guard = Guard(sandbox)
-    sent_modules = [entry for entry in sys.path if Path(entry) == sandbox / "modules"]
+    sent_modules = [entry for entry in sys.path if Path(entry) == sandbox / MODULES_DIRECTORY]
 
     notices = []
     with _silenced():
@@ -145,7 +145,8 @@ def _may_change_calls(statement: ast.stmt, error: BaseException, namespace: Name
     if isinstance(error, Stopped):
         return error.is_inside_own_code
     is_consequence = isinstance(error, NameError) and error.name in namespace.missing
-    return not (is_consequence or _only_assigns(statement) or _only_reports(statement))
+    is_done_already = isinstance(error, FileExistsError) and isinstance(statement, ast.Expr)
+    return not (is_consequence or is_done_already or _only_assigns(statement) or _only_reports(statement))
 
 
 @contextlib.contextmanager

@@ -7,10 +7,13 @@ from pathlib import Path
 
 from mesos_actor.features.workers.environment import MODULES_FILE
 
+MODULES_DIRECTORY = "modules"
+"""The directory of the program's own modules in a worker's sandbox."""
+
 
 def unpack_modules(sandbox: Path) -> Path | None:
     """Return the directory of the modules, which the first call fills; None if the worker has none. Raises OSError."""
-    directory = sandbox / "modules"
+    directory = sandbox / MODULES_DIRECTORY
     archive = sandbox / MODULES_FILE
     if archive.exists():
         with zipfile.ZipFile(archive) as opened:

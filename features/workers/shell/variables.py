@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
+import re
 from abc import ABCMeta
 from collections import deque
 from collections.abc import Iterable, Iterator
@@ -48,6 +49,7 @@ MAX_CACHED_BYTES = 256 << 10
 """Limit on the size of variables that are kept, because the cache keeps their values alive."""
 MAX_SEARCHED = 1_000
 """Limit on the objects inside a variable among which other globals are sought."""
+_WORDS = re.compile(r"[A-Za-z_][A-Za-z_0-9]*").findall
 _NOT_DATA = (*SCALARS, type, ModuleType, FunctionType)
 
 
@@ -102,8 +104,11 @@ class Variables:
         self._shared: dict[int, str] | None = None
 
         self._waiting = deque(sorted(names))
-        while self._waiting:
-            self._visit(self._waiting.popleft(), ())
+        self._visit_waiting()
+        if not self._visited.isdisjoint(("eval", "exec")):  # the text to evaluate may be among the data
+            texts = (parcel.manifest.inline.decode("latin-1") for parcel in self._parcels)
+            self._waiting += sorted({word for text in texts for word in _WORDS(text)} & self._script.globals.keys())
+            self._visit_waiting()
 
         # A value's pickle may run the script's code, so the definitions and the modules come first.
         variables = self._definitions + self._data
@@ -141,6 +146,10 @@ class Variables:
         return with_prelude(parcel, self._preludes[only_new], self._parcels, inline_bytes)
 
     # -- the walk -----------------------------------------------------------------------------------------------------
+
+    def _visit_waiting(self) -> None:
+        while self._waiting:
+            self._visit(self._waiting.popleft(), ())
 
     def _watch(self, owner: Any, step: str | int) -> Any:
         value = read_place(owner, step)

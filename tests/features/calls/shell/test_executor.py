@@ -129,8 +129,8 @@ def test_a_scheduler_that_is_refused_breaks_everything_with_the_reason(served: S
 
 @pytest.mark.zmq
 def test_calls_that_cannot_be_sent_say_why(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(values, "MAX_VALUE_BYTES", 1000)
     with executor(served) as pool:
+        monkeypatch.setattr(values, "MAX_VALUE_BYTES", 1000)
         assert isinstance(pool.submit(len, [bytes(1001)]).exception(10), InvalidInput)
 
 

@@ -23,7 +23,6 @@ from mesos_actor.features.calls.shell.framework import (
     Deferred,
     Submitted,
 )
-from mesos_actor.features.calls.shell.pickling import put
 from mesos_actor.features.calls.shell.reads import MAX_READS
 from mesos_actor.features.calls.shell.wire import (
     ENDED,
@@ -37,6 +36,7 @@ from mesos_actor.features.calls.shell.wire import (
     LaneAddress,
 )
 from mesos_actor.features.workers.shell.module_store import MAX_ATTEMPTS, RENEW_S, ModulesSent, StoredModules
+from mesos_actor.features.workers.shell.variables import put
 from mesos_actor.features.workers.values import (
     INLINE_BYTES,
     Data,

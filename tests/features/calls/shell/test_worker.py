@@ -23,7 +23,7 @@ from mesos_actor.actors.actor import Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
 from mesos_actor.features.calls.lane import Request
 from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer, put
+from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
 from mesos_actor.features.calls.shell.wire import (
@@ -50,6 +50,7 @@ from mesos_actor.features.workers.inbox import Inbox
 from mesos_actor.features.workers.shell import outbox, store
 from mesos_actor.features.workers.shell.eviction import sweep_values
 from mesos_actor.features.workers.shell.store import MemoryStore
+from mesos_actor.features.workers.shell.variables import put
 from mesos_actor.features.workers.values import (
     Answer,
     Data,

@@ -18,6 +18,7 @@ from __future__ import annotations
 import dataclasses, pathlib, sys, msgspec, mesos_actor
 from mesos_actor.features.workers.shell.modules import OwnModules
 from mesos_actor.features.user_actors.shell.packing import pack
+from mesos_actor.features.workers.shell.program import describe_program
 from beside import Label
 
 @dataclasses.dataclass
@@ -45,12 +46,13 @@ class UsesRef(mesos_actor.Actor):
 with mesos_actor.InProcessCluster() as cluster:
     good = cluster.spawn(Good)
     archive = OwnModules().archive()[0]
-    code = msgspec.msgpack.decode(pack(Good, archive, b"/"))
+    program = describe_program("", set(), None, runs_top=False).encode()
+    code = msgspec.msgpack.decode(pack(Good, archive, program))
     pathlib.Path("sandbox/.modules.zip").write_bytes(archive)
     pathlib.Path("code").write_bytes(msgspec.msgpack.encode(code))
     for kind in (UsesStruct, UsesRef):
         try:
-            pack(kind, archive, b"/")
+            pack(kind, archive, b"")
         except mesos_actor.InvalidInput as error:
             print(error)
 """
@@ -95,7 +97,7 @@ class Teller(mesos_actor.Actor):
 def test_a_class_from_exec_keeps_the_types_of_its_annotations(names: dict[str, Any], tmp_path: Path) -> None:
     scope = dict(names)
     exec(CELL, scope)  # noqa: S102 - as a notebook does
-    loaded = load(pack(scope["Teller"], b"", b"/"), tmp_path)
+    loaded = load(pack(scope["Teller"], b"", b""), tmp_path)
 
     with InProcessCluster() as cluster:
         assert cluster.spawn(loaded).ask("kind", "1.5").result() == "Decimal"

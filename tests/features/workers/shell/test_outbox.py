@@ -12,11 +12,12 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.pickling import FunctionCache, put
+from mesos_actor.features.calls.shell.pickling import FunctionCache
 from mesos_actor.features.workers.shell import outbox
 from mesos_actor.features.workers.shell.handles import ClusterHandle
 from mesos_actor.features.workers.shell.outbox import OUTBOX, own_boot_id, unfinished_name
 from mesos_actor.features.workers.shell.unpickling import HUGE_BYTES, map_part, unpickle
+from mesos_actor.features.workers.shell.variables import put
 from mesos_actor.features.workers.values import Data, Place, Read, Written, size_of
 from mesos_actor.protocol.flow import PIECE_BYTES
 

@@ -34,7 +34,7 @@ SECTIONS = {
     "Reference": ("docs", "reference/job-files reference/python-api reference/cli reference/settings * reference/*"),
     "Internals": (
         "docs/internals",
-        "architecture state registry scheduler tasks jobs values hosts connections flow command-line",
+        "architecture state registry scheduler tasks jobs workers values hosts connections flow command-line",
     ),
     "Contribute": (
         ".",

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from mesos_actor.protocol.environment import CONTAINER_ID, NO_MASTERS, SECRETS, TEST_MASTERS
+from mesos_actor.protocol.environment import CONNECT_EVENT, CONTAINER_ID, NO_MASTERS, SECRETS, TEST_MASTERS
 from mesos_actor.protocol.errors import ConfigError, SecurityError
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.known_masters import MAX_ADDRESSES, KnownMasters
@@ -47,9 +47,6 @@ MASTERS_FILE.
 """
 
 Masters = str | Sequence[str] | None
-
-CONNECT_EVENT = "mesos_actor.connect"
-"""The audit event before a program uses a cluster. Python announces none for ZeroMQ's sockets."""
 
 
 def credentials(

@@ -239,9 +239,7 @@ class ProgramLog(Log):
     ) -> None:
         if level == "warning" and (event in _DAEMONS_SENTENCES or not (fields and fields.get("text"))):
             level = "info"
-        elif (
-            level == "info" and event == "actor_stopped"
-        ):  # every program ends so, and its own log is no place for that
+        elif level == "info" and event == "actor_stopped":  # every program ends so; its own log need not say that
             level = "debug"
         if self._logger.isEnabledFor(_RANK.get(level, logging.ERROR)):
             super().event(level, event, fields, actor=actor, cause=cause)

@@ -82,6 +82,10 @@ def _is_large_array(value: Any, least_bytes: int) -> bool:
     return type(value).__name__ == "ndarray" and _is_numpy(value) and value.nbytes >= least_bytes
 
 
+def _is_large_bytes(value: Any) -> bool:
+    return type(value) is bytes and len(value) > INLINE_BYTES
+
+
 def _extension(value: Any) -> Any:
     if isinstance(value, Handle):
         raise TypeError("a handle of `put` ends with its program, so it cannot be stored; pass it to a method instead")
@@ -153,6 +157,8 @@ def encode_arguments(
     InvalidInput, naming `what`."""
     try:
         with contextlib.suppress(_NotInline):
+            if any(map(_is_large_bytes, arguments[0])):
+                raise _NotInline
             data = _INLINE_ENCODER.encode(arguments)
             if len(data) <= inline_bytes:
                 return data, None
@@ -168,7 +174,8 @@ def _pack_arguments(arguments: Arguments, packer: Packer) -> Parcel:
     args, kwargs = arguments
     encoder = Encoder(enc_hook=partial(_packed_extension, packer))
     pieces = deque([b"\x92\xdd" + len(args).to_bytes(4)])  # msgpack's headers of a pair, and of a list
-    pieces += map(encoder.encode, args)
+    for value in args:  # large bytes are not copied behind their header
+        pieces += (b"\xc6" + len(value).to_bytes(4), value) if _is_large_bytes(value) else (encoder.encode(value),)
     pieces.append(b"\xdf" + len(kwargs).to_bytes(4))  # that of a map
     for item in kwargs.items():
         pieces += map(encoder.encode, item)

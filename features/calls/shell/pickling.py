@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
 from functools import cache, partial
-from types import FunctionType
+from types import FunctionType, SimpleNamespace
 from typing import Any, NamedTuple, TypeVar
 
 from mesos_actor.features.calls.shell.content import CallContent
@@ -60,7 +60,7 @@ class FunctionCache:
 
     def call(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
         """Pickle a call. Raises pickling errors, InvalidInput and OSError."""
-        if arguments := _plain_arguments(args, kwargs):
+        if arguments := _plain_arguments(function, args, kwargs):
             return self._without_arguments(function).with_arguments(arguments)
         return self._pickle(function, args, kwargs)[0]
 
@@ -69,7 +69,7 @@ class FunctionCache:
         shared = cache(partial(self._pickle, function, (), {}))
 
         def call(args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
-            if arguments := _plain_arguments(args, kwargs):
+            if arguments := _plain_arguments(function, args, kwargs):
                 return shared()[0].with_arguments(arguments)
             return self._pickle(function, args, kwargs)[0]
 
@@ -102,12 +102,45 @@ class FunctionCache:
         return content, variables
 
 
-def _plain_arguments(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
-    """Pickle short scalar arguments. Returns b"" for others, which may share objects with their function."""
+class _NotPlain(Exception):
+    """The exception that stops the pickling of arguments that have to travel with their function."""
+
+
+class _PlainPickler(pickle.Pickler):
+    """Pickles only built-in scalars and containers, for which no reducer is asked, up to MAX_PLAIN_BYTES."""
+
+    def __init__(self) -> None:
+        self.data = b""
+        super().__init__(SimpleNamespace(write=self._write), 5)
+
+    def _write(self, data: bytes) -> None:
+        if len(self.data) + len(data) > MAX_PLAIN_BYTES:
+            raise _NotPlain
+        self.data += data
+
+    def reducer_override(self, obj: Any) -> Any:
+        raise _NotPlain
+
+
+def _plain_arguments(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+    """Pickle short and plain arguments. Returns b"" for others, and if they may share objects with `function`."""
     values = (*args, *kwargs, *kwargs.values()) if kwargs else args
     if SCALARS.issuperset(map(type, values)) and sum(map(sys.getsizeof, values)) <= MAX_PLAIN_BYTES:
         return pickle.dumps((args, kwargs), 5)
-    return b""
+    if not _goes_by_name(function):
+        return b""
+
+    pickler = _PlainPickler()
+    try:
+        pickler.dump((args, kwargs))
+    except _NotPlain:
+        return b""
+    return pickler.data
+
+
+def _goes_by_name(function: Any) -> bool:
+    module = sys.modules.get(getattr(function, "__module__", None) or "")
+    return getattr(module, getattr(function, "__qualname__", ""), None) is function
 
 
 def snapshot_of(result: Any) -> Handle:

@@ -31,6 +31,7 @@ from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES,
 from mesos_actor.features.calls.shell.results import InitializerFailed, raised, returned, short_result
 from mesos_actor.features.calls.shell.wire import (
     CallData,
+    Setup,
     WorkerSettings,
     channel_name,
     framed,
@@ -48,15 +49,6 @@ from mesos_actor.features.workers.values import Manifest
 _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])
 _LOCAL_CALLS = msgspec.msgpack.Decoder(tuple[int, bytes, bytes])
-
-
-class Setup(msgspec.Struct, frozen=True):
-    """The first message from a worker to a new process for calls, which configures that process."""
-
-    sandbox: str
-    slot: int
-    settings: WorkerSettings
-    worker_pid: int
 
 
 def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) -> tuple[bytes, str]:

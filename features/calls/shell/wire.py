@@ -98,6 +98,15 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     """The encoded `Program`, whose state each process takes over. A program of 0.7 sends `cwd` instead."""
 
 
+class Setup(msgspec.Struct, frozen=True):
+    """The first message from a worker to a new process for calls, which configures that process."""
+
+    sandbox: str
+    slot: int
+    settings: WorkerSettings
+    worker_pid: int
+
+
 class LaneAddress(msgspec.Struct, frozen=True):
     """A worker's endpoint and public key for the lane, or the `error` that keeps it from listening."""
 

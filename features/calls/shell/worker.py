@@ -39,11 +39,11 @@ from mesos_actor.features.calls.lane import (
 from mesos_actor.features.calls.peers import PeerFrame, Peers, Unfetched
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES, begun_line, create_begun_file
-from mesos_actor.features.calls.shell.process import Setup
 from mesos_actor.features.calls.shell.results import raised
 from mesos_actor.features.calls.shell.wire import (
     CallData,
     LaneAddress,
+    Setup,
     WorkerSettings,
     channel_name,
     framed,

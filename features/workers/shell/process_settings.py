@@ -12,6 +12,7 @@ import warnings
 from collections.abc import Callable, Iterable
 from importlib import import_module
 from importlib.util import find_spec
+from operator import methodcaller
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -175,19 +176,27 @@ class _Setting(NamedTuple):
     module: str
     get: Callable[[Any], Any]
     set: Callable[[Any, Any], object]
+    default: Any = None
+    """A worker need not import the module for this value."""
 
 
-def _simple(module: str, getter: str, setter: str) -> _Setting:
-    return _Setting(module, lambda found: getattr(found, getter)(), lambda found, value: getattr(found, setter)(value))
+def _simple(module: str, getter: str, setter: str, default: Any = None) -> _Setting:
+    return _Setting(module, methodcaller(getter), lambda found, value: getattr(found, setter)(value), default)
+
+
+def _get_decimal(decimal: Any) -> Any:
+    context = decimal.getcontext().copy()
+    context.clear_flags()
+    return None if repr(context) == repr(decimal.Context()) else context
 
 
 _SETTINGS = {
     "recursion": _simple("sys", "getrecursionlimit", "setrecursionlimit"),
     "digits": _simple("sys", "get_int_max_str_digits", "set_int_max_str_digits"),
-    "csv": _simple("csv", "field_size_limit", "field_size_limit"),
-    "decimal": _simple("decimal", "getcontext", "setcontext"),
+    "csv": _simple("csv", "field_size_limit", "field_size_limit", 131_072),
+    "decimal": _Setting("decimal", _get_decimal, lambda decimal, context: decimal.setcontext(context)),
     "sockets": _simple("socket", "getdefaulttimeout", "setdefaulttimeout"),
-    "calendar": _simple("calendar", "firstweekday", "setfirstweekday"),
+    "calendar": _simple("calendar", "firstweekday", "setfirstweekday", 0),
     "zone": _Setting("time", _get_zone, _set_zone),
     "locale": _Setting("locale", _get_locale, _set_locale),
     "warnings": _Setting("warnings", _get_filters, _set_filters),
@@ -198,7 +207,8 @@ _SETTINGS = {
 def read_settings(names: Iterable[str] = _SETTINGS) -> dict[str, Any]:
     """Return this process's settings of the modules that it has imported."""
     settings = ((name, _SETTINGS[name]) for name in names)
-    return {name: get(sys.modules[module]) for name, (module, get, _) in settings if module in sys.modules}
+    values = {name: get(sys.modules[module]) for name, (module, get, *_) in settings if module in sys.modules}
+    return {name: value for name, value in values.items() if value != _SETTINGS[name].default}
 
 
 def apply_settings(values: dict[str, Any]) -> None:

@@ -19,7 +19,7 @@ from types import FrameType
 from typing import Any
 
 from mesos_actor.features.workers.shell.modules import is_own_code
-from mesos_actor.runtime.credentials import CONNECT_EVENT
+from mesos_actor.protocol.environment import CONNECT_EVENT
 
 WRITING_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 """The flags with which `open` may change a file."""
@@ -103,7 +103,7 @@ class Guard:
             yield
         finally:
             self._thread = None
-            if threading.Thread.start is announce_and_start:  # type: ignore[comparison-overlap]
+            if threading.Thread.start is announce_and_start:
                 threading.Thread.start = start  # type: ignore[method-assign]
 
     def _on_event(self, event: str, arguments: tuple[Any, ...]) -> None:

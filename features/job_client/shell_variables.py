@@ -1,38 +1,44 @@
-"""Which of the environment variables of a user's shell may go to the cluster without being named."""
+"""Which of the variables of a user's shell, or of a program, may go to the cluster without being asked for."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
+LEAST_TOKEN_CHARS = 8
+"""A shorter value is no token or key, whatever its name is: `MAX_TOKENS=5`, `SORT_KEY=age`."""
 _OF_THE_MACHINE = re.compile(
     r"""
-    (MAN|PYTHON|CLASS|LIBRARY_)?PATH | HOME | USER(NAME)? | LOGNAME | SHELL | (OLD)?PWD | TE?MP(DIR)? | HOST(NAME)?
+    (MAN|PYTHON|CLASS|LIBRARY_)?PATH | HOME | USER(NAME)? | LOGNAME | SHELL | (OLD)?PWD | TMPDIR | HOST(NAME)?
     | DISPLAY | TERM | VIRTUAL_ENV | (LD|DYLD|XDG|SSH|DBUS|CONDA|MESOS|SLURM|NVIDIA)_\w*
     | \w+_(VISIBLE_DEVICES|HOME|PROXY|proxy)
     """,
     re.VERBOSE,
 ).fullmatch
-_CREDENTIAL = re.compile(
-    r"TOKEN(?!IZER)|SECRET|PASSW|PASSPHRASE|CREDENTIAL|(^|_)((API)?KEY|PASS|PWD|AUTH)(_|$)", re.I
-).search
-_NAMES_CREDENTIAL = re.compile(
-    r"\w*(password|passwd|secret|(api|access|private)_?key|(^|auth_|access_|api_)token)", re.I
+_PASSWORD = re.compile(r"SECRET|PASSW|PASSPHRASE|CREDENTIAL|(^|_)(PASS|PWD?)$", re.IGNORECASE).search
+_TOKEN = re.compile(r"TOKEN(?!IZER)|WEBHOOK|COOKIE|(^|_)((API)?KEY|AUTH|AUTHORIZATION|DSN)(_|$)", re.IGNORECASE).search
+_FIELD = re.compile(
+    r"\w*(password|passwd|secret|(api|access|private)_?key|(^|auth_|access_|api_)token|authorization)", re.IGNORECASE
 ).fullmatch
 _WORDS = re.compile(r"[A-Za-z_]+").findall
+_LONG_TEXT = re.compile(f"[ -~]{{{LEAST_TOKEN_CHARS},}}").search
 _LOGIN_IN_URL = re.compile(r"://[^/\s]*:[^/\s]*@").search
 
 
-def looks_like_credential(name: str, value: str = "") -> bool:
+def looks_like_credential(name: str, value: str) -> bool:
     """Whether a variable seems to hold a password, a token or a key."""
-    return bool(_CREDENTIAL(name) or _LOGIN_IN_URL(value))
+    return bool(_PASSWORD(name) or (_TOKEN(name) and _LONG_TEXT(value)) or _LOGIN_IN_URL(value))
 
 
-def holds_credential(name: str, pickled: bytes) -> bool:
-    """Whether a Python variable seems to be a credential, or to have one under a key or an attribute."""
+def holds_credential(name: str, pickled: bytes, environment: Mapping[str, str]) -> bool:
+    """Whether a Python variable seems to be a credential, to have one in a field, or to have one of `environment`."""
     text = pickled.decode("latin-1")
-    return looks_like_credential(name, text) or any(map(_NAMES_CREDENTIAL, _WORDS(text)))
+    if looks_like_credential(name, text) or any(map(_FIELD, _WORDS(text))):
+        return True
+    long_ones = (item for item in environment.items() if len(item[1]) >= LEAST_TOKEN_CHARS and item[1] in text)
+    return any(looks_like_credential(key, value) and not describes_machine(key, value) for key, value in long_ones)
 
 
-def stays_at_home(name: str, value: str) -> bool:
-    """Whether a variable describes the user's machine or session, or looks like a credential."""
-    return bool(_OF_THE_MACHINE(name)) or looks_like_credential(name, value)
+def describes_machine(name: str, value: str) -> bool:
+    """Whether a variable describes the user's machine or session. `TEMP` may be a temperature too."""
+    return bool(_OF_THE_MACHINE(name)) or (name in ("TMP", "TEMP") and "/" in value)

@@ -157,7 +157,7 @@ def encode_arguments(
     InvalidInput, naming `what`."""
     try:
         with contextlib.suppress(_NotInline):
-            if any(map(_is_large_bytes, arguments[0])):
+            if any(map(_is_large_bytes, arguments[0])) or any(map(_is_large_bytes, arguments[1].values())):
                 raise _NotInline
             data = _INLINE_ENCODER.encode(arguments)
             if len(data) <= inline_bytes:
@@ -173,12 +173,15 @@ def _pack_arguments(arguments: Arguments, packer: Packer) -> Parcel:
     """Each argument is encoded by itself, so that a large one gives the same part whatever the others are."""
     args, kwargs = arguments
     encoder = Encoder(enc_hook=partial(_packed_extension, packer))
+
+    def encode_one(value: Any) -> tuple[bytes, ...]:
+        """Large bytes are not copied behind their header."""
+        return (b"\xc6" + len(value).to_bytes(4), value) if _is_large_bytes(value) else (encoder.encode(value),)
+
     pieces = deque([b"\x92\xdd" + len(args).to_bytes(4)])  # msgpack's headers of a pair, and of a list
-    for value in args:  # large bytes are not copied behind their header
-        pieces += (b"\xc6" + len(value).to_bytes(4), value) if _is_large_bytes(value) else (encoder.encode(value),)
+    pieces += (piece for value in args for piece in encode_one(value))
     pieces.append(b"\xdf" + len(kwargs).to_bytes(4))  # that of a map
-    for item in kwargs.items():
-        pieces += map(encoder.encode, item)
+    pieces += (piece for item in kwargs.items() for value in item for piece in encode_one(value))
     return packer.finish([pieces], PART_BYTES)
 
 

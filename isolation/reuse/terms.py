@@ -94,7 +94,11 @@ def key_of(program: Program) -> bytes:
     if not program.reuse or not _is_supported(program):
         return b""
 
-    shared = program.confine | {"cwd": "", "root": "", "own_temporary": "own_temporary" in program.confine}
+    shared: dict[str, Any] = program.confine | {
+        "cwd": "",
+        "root": "",
+        "own_temporary": "own_temporary" in program.confine,
+    }
     if "hidden" in shared:
         patterns = {path: (path.rpartition("/")[0], "*") for path in own_paths(program)}
         for name in ("kept", "read_only_paths"):

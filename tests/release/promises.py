@@ -64,6 +64,7 @@ from mesos_actor.features.workers import values
 from mesos_actor.features.workers.shell import (
     arrays,
     code_pickler,
+    environment_variables,
     folder,
     module_settings,
     namespace,
@@ -167,6 +168,7 @@ PICKLED = (
     _Portable,
     # The code of a detached actor is stored, so these stay for good.
     *(namespace.bind, namespace.find, namespace.script_globals, namespace.fill_class, program.enter),
+    *(namespace.make_class, environment_variables.SentVariables),
     *(program.Program, folder.Folder, top.Plan, script.Top, module_settings.Setting, process_settings._Handler),
     *(code_pickler.find_export, code_pickler._cache_again, code_pickler._dispatch_again, code_pickler._new_lock),
 )

@@ -45,7 +45,7 @@ def run_as_root_on_an_empty_system(directory: Path, *options: str) -> str:
 @pytest.mark.parametrize(("options", "installs"), [((), False), (("--fast",), False), (("--all",), True)])
 def test_only_the_whole_run_installs_what_the_system_lacks(tmp_path: Path, options: tuple[str], installs: bool) -> None:
     python = tmp_path / "python3"
-    python.write_text('#!/bin/sh\ncase "$*" in *venv\\ *|*"import ensurepip") exit 1 ;; *) echo True 11 0 ;; esac\n')
+    python.write_text('#!/bin/sh\ncase "$*" in *venv\\ *|*"import ensurepip") exit 1 ;; *) echo True 15 0 ;; esac\n')
     python.chmod(0o755)
 
     run_as_root_on_an_empty_system(tmp_path, *options)

@@ -82,7 +82,7 @@ def keep(value: Any, keeping: Keeping, sandbox: Path) -> bytes:
     store = _own_store(sandbox)
     writer = _PartWriter(store, keeping)
     namespace = adopted()
-    how = Pickling(namespace.script if namespace else None)
+    how = Pickling(namespace.script if namespace else None, is_snapshot=True)
     is_list = isinstance(value, Generator)
     values: list[wire.KeptValue] = []
     inline_bytes = 0

@@ -22,7 +22,7 @@ from mesos_actor.features.workers.shell.variables import Variables, variables_of
 from mesos_actor.features.workers.values import SCALARS, Handle, Parcel
 
 MAX_SETTINGS_BYTES = 8 << 10
-"""The workers' settings travel with every task, so a longer initializer or description of the program is fetched."""
+"""The workers' settings travel with every task, so a longer initializer is fetched."""
 MAX_PLAIN_BYTES = 64 << 10
 """Limit on arguments that are pickled apart from their function."""
 MAX_CACHED_FUNCTIONS = 32
@@ -114,7 +114,7 @@ class _PlainPickler(pickle.Pickler):
         super().__init__(SimpleNamespace(write=self._write), 5)
 
     def _write(self, data: bytes) -> None:
-        if len(self.data) + len(data) > MAX_PLAIN_BYTES:
+        if len(self.data) + memoryview(data).nbytes > MAX_PLAIN_BYTES:
             raise _NotPlain
         self.data += data
 
@@ -166,8 +166,9 @@ def _name(function: Any) -> str:
 
 
 def pickled_program(program: Program) -> Parcel:
-    """Pickle the description of this process for the workers' settings."""
-    return pickled_in_parts(program.encode(), Pickling(None), OUTBOX, MAX_SETTINGS_BYTES)
+    """Pickle the description of this process for the workers' settings. It is always fetched from here, so that no
+    master and no agent's store gets it."""
+    return pickled_in_parts(program.encode(), Pickling(None), OUTBOX, inline_bytes=0)
 
 
 def pickled_initializer(

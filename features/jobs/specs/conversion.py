@@ -73,9 +73,8 @@ def table_in(kind: Any) -> type[msgspec.Struct] | None:
         first = get_args(kind)[0]
     else:
         first = _alternatives(kind)[0]
-    if hasattr(first, "__struct_fields__"):
-        return first
-    return None
+    table: type[msgspec.Struct] = first
+    return table if hasattr(table, "__struct_fields__") else None
 
 
 def noun(kind: Any, plural: str = "") -> str:

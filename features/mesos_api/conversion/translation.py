@@ -454,7 +454,8 @@ def is_remote(attributes: Attributes, master: Json) -> bool:
 def discovery_of(info: Json) -> Discovery:
     """Convert a mesos.v1.DiscoveryInfo. Raises InvalidInput."""
     ports = (NamedPort(**port | {"labels": labels_of(port)}) for port in info.get("ports", {}).get("ports", ()))
-    discovery = Discovery(**info | {"ports": tuple(ports), "labels": labels_of(info)})
+    fields: Json = info | {"ports": tuple(ports), "labels": labels_of(info)}
+    discovery = Discovery(**fields)
     if problem := discovery_error(discovery):
         raise InvalidInput(problem)
     return discovery

@@ -48,6 +48,9 @@ from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.session import client_session
 from mesos_actor.transport.routing.routes import Routes, relay_pass
 
+MAX_STAND_IN_BYTES = 64 << 10
+"""Limit on each value that goes with a script's top. An actor's code is stored in the registry, so it must be small."""
+
 
 class Cluster(ThreadedCluster):
     """Spawns and calls actors on the cluster's agents. Thread-safe; see docs/python/actors.md.
@@ -172,7 +175,13 @@ class Cluster(ThreadedCluster):
         sends_files = bool(task.workdir or task.uris or task.files)
         key = msgspec.msgpack.encode((task.cwd, sends_files, sorted({*task.env, *task.secret_env}), wanted))
         if key not in self._programs:
-            program = describe_process(task, wanted, has_own_python=self._python is not None, runs_top=self._runs_top)
+            program = describe_process(
+                task,
+                wanted,
+                has_own_python=self._python is not None,
+                runs_top=self._runs_top,
+                stand_in_bytes=MAX_STAND_IN_BYTES,
+            )
             self._programs[key] = program.encode(), program.plan is not None
         return self._programs[key]
 

@@ -23,6 +23,12 @@ from typing import Any, NamedTuple
 import cloudpickle
 
 from mesos_actor.features.workers.shell.arrays import Reduced, reduce_array
+from mesos_actor.features.workers.shell.deferred import (
+    annotations_of,
+    lazy_submodules,
+    readable_annotations,
+    reduce_deferred,
+)
 from mesos_actor.features.workers.shell.namespace import (
     PROGRAM_ID,
     RECEIVED_CLASSES,
@@ -31,13 +37,14 @@ from mesos_actor.features.workers.shell.namespace import (
     adopted,
     fill_class,
     find,
+    make_class,
     script_globals,
 )
 
-MAX_CACHED_CODE = 1_024
+MAX_CACHED_CODE = 8_192
 """Limit on code objects whose reduced form and names are kept."""
 _REDUCERS: Any = cloudpickle.Pickler.dispatch_table
-_GLOBAL_ACCESS = frozenset({"LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME"})
+_GLOBAL_ACCESS = frozenset({"LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS"})
 _IN_QUERIES = re.compile(r"@(\w+)").findall
 """pandas looks up `@name` in its caller's globals."""
 _CACHED_FUNCTION = type(cache(len))
@@ -156,6 +163,8 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
     defining: Collection[str] = ()
     #: Whether the value is one of the script's variables, whose locks belong to their process.
     is_variable = False
+    #: Whether a function that goes by value takes a copy of its globals along.
+    is_snapshot = False
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -186,14 +195,17 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         if self.is_variable and kind in LOCKS:
             return _new_lock, (LOCKS[kind],)
         reduce = _reduce_cached if kind is _CACHED_FUNCTION else _reduce_library_state
-        return reduce(obj) or NotImplemented
+        return reduce_deferred(obj) or reduce(obj) or NotImplemented
 
     def _reduce_function(self, function: FunctionType, script: Script) -> Any:
-        reduced = super().reducer_override(function)
+        with readable_annotations(function):
+            reduced = super().reducer_override(function)
         if reduced is not NotImplemented and function.__globals__ is vars(functools) and "registry" in vars(function):
             return _dispatch_again, (dict(vars(function)["registry"]),)
+        if reduced is not NotImplemented:
+            reduced[2][1]["_cloudpickle_submodules"] += lazy_submodules(function, global_names(function.__code__))
         # `__name__` does not tell: libraries such as attrs generate methods in changed copies of the script's globals.
-        if reduced is NotImplemented or function.__globals__ is not script.globals:
+        if reduced is NotImplemented or function.__globals__ is not script.globals or self.is_snapshot:
             return reduced
 
         make, (code, _, *arguments), state, *rest = reduced
@@ -209,10 +221,14 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
 
         make, arguments, attributes, *_, fill = reduced
         attributes[0].pop("__msgspec_cache__", None)  # msgspec keeps an unpicklable object in each class it decodes
+        if "__annotate_func__" in vars(kind):
+            attributes[0].pop("__annotations_cache__", None)
+            attributes[0]["__annotations__"] = annotations_of(kind)
         is_home = script.program_id == PROGRAM_ID
         if is_home:
             SENT_CLASSES.add(kind)
-        return make, arguments, (fill, attributes, is_home or kind in RECEIVED_CLASSES), None, None, fill_class
+        state = fill, attributes, is_home or kind in RECEIVED_CLASSES
+        return make_class, (make, arguments, kind.__bases__), state, None, None, fill_class
 
 
 def _import_module_of(kind: type) -> None:

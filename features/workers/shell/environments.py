@@ -8,7 +8,7 @@ import json
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -83,10 +83,9 @@ def with_interpreter_variables(task: TaskSpec) -> TaskSpec:
     return replace(task, env=interpreter_variables() | task.env)
 
 
-def describe_process(
-    task: TaskSpec, environment: Environment, *, has_own_python: bool, runs_top: bool, has_settings: bool = True
-) -> Program:
-    """Describe this process for workers with these options. Raises OSError."""
+def describe_process(task: TaskSpec, environment: Environment, *, has_own_python: bool, **options: Any) -> Program:
+    """Describe this process for workers with the keys `task`. `options` are those of `describe_program`. Raises
+    OSError."""
     from mesos_actor.features.workers.shell.program import describe_program  # a command needs no pickler
 
     # Beside the files that were sent, unless the user has named a directory.
@@ -95,4 +94,4 @@ def describe_process(
     is_chosen = bool(environment.image) or (has_own_python and not requirements)
     own_variables = {*task.env, *task.secret_env}
     checked = None if is_chosen else requirements
-    return describe_program(cwd, own_variables, checked, runs_top=runs_top, has_settings=has_settings)
+    return describe_program(cwd, own_variables, checked, **options)

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import os
 import pickle
 import re
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from enum import Enum
 from functools import cache, reduce
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import decode_source
 from pathlib import Path
 from types import ModuleType
@@ -30,7 +32,7 @@ MAX_SETTING_BYTES = 64 << 10
 """Limit on one variable. A larger one is a cache or a model, which each process makes for itself."""
 _DESCRIBES_HOST = re.compile(
     r"__file__|__path__|resources|cwd|getcwd|home|expanduser|tempfile|platform|gethostname|uname|getpid|uuid\d?|which"
-    r"|executable|cpu_count|sched_getaffinity|psutil|cuda|mps|\w*devices|device_count"
+    r"|executable|cpu_count|sched_getaffinity|psutil|cuda|mps|\w*devices|device_count|getpass|keyring|netrc"
 ).fullmatch
 
 
@@ -141,8 +143,8 @@ def read_module_settings(modules: list[ModuleType]) -> list[Setting]:
             first = literals.get(place, ABSENT)
             if place[-1] in of_the_host or (type(value) is type(first) and _is_equal(value, first)):
                 continue
-            pickled = short_pickle(value, script, (), MAX_SETTING_BYTES)
-            if pickled and not holds_credential(place[-1], pickled):
+            pickled = short_pickle(value, script, MAX_SETTING_BYTES)
+            if pickled and not holds_credential(place[-1], pickled, os.environ):
                 settings.append(Setting(module.__name__, place, pickled))
     return settings
 
@@ -155,25 +157,48 @@ def _is_equal(first: Any, second: Any) -> bool:
 
 
 class ModuleSettings:
-    """Gives a worker's modules the program's settings, each as soon as the module is imported."""
+    """Gives a worker's modules the program's settings, each as soon as the module is imported.
+
+    For that, it is one of the finders of `sys.meta_path`.
+    """
 
     def __init__(self, settings: list[Setting], script: Script) -> None:
         self._waiting = settings
         self._script = script
+        if any(setting.module not in sys.modules for setting in settings):
+            sys.meta_path.insert(0, self)
 
-    def apply(self) -> None:
-        """Set the variables of the modules that are imported by now."""
-        if not self._waiting:
-            return
-        ready = [setting for setting in self._waiting if setting.module in sys.modules]
-        self._waiting = [setting for setting in self._waiting if setting.module not in sys.modules]
-        for setting in ready:
-            owner = reduce(read_place, setting.place[:-1], vars(sys.modules[setting.module]))
-            own = read_place(owner, setting.place[-1])
-            if own is ABSENT or short_pickle(own, self._script, (), len(setting.pickled)) != setting.pickled:
-                # A value of a class that only the script has stays at home if no call has brought that class.
-                with contextlib.suppress(NameError):
-                    _replace(owner, setting.place[-1], own, pickle.loads(setting.pickled))  # noqa: S301 - the program's
+    def find_spec(self, name: str, path: Sequence[str] | None, _target: object = None) -> ModuleSpec | None:
+        """Return a spec that applies the module's settings, or leave the module to the other finders."""
+        spec = PathFinder.find_spec(name, path) if any(setting.module == name for setting in self._waiting) else None
+        if spec is None or not isinstance(spec.loader, SourceFileLoader):
+            return None
+        execute = spec.loader.exec_module
+
+        def execute_and_apply(module: ModuleType) -> None:
+            execute(module)
+            self.apply(name)
+
+        spec.loader.exec_module = execute_and_apply  # type: ignore[method-assign]
+        return spec
+
+    def apply(self, only: str = "") -> None:
+        """Set the variables of the modules that are imported by now, or `only` of that one."""
+        waiting, self._waiting = self._waiting, []  # a value's pickle may import a further module
+        left = [setting for setting in waiting if only not in ("", setting.module) or not self._set(setting)]
+        self._waiting = left
+
+    def _set(self, setting: Setting) -> bool:
+        if setting.module not in sys.modules:
+            return False
+        owner = reduce(read_place, setting.place[:-1], vars(sys.modules[setting.module]))
+        own = read_place(owner, setting.place[-1])
+        if own is ABSENT or short_pickle(own, self._script, len(setting.pickled)) != setting.pickled:
+            try:
+                _replace(owner, setting.place[-1], own, pickle.loads(setting.pickled))  # noqa: S301 - the program's
+            except NameError:  # it holds a definition of the script, which no call has brought yet
+                return False
+        return True
 
 
 def _is_plain(value: Any) -> bool:

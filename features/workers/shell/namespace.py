@@ -11,7 +11,7 @@ import pickle
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import reduce
 from inspect import unwrap
 from types import FunctionType
@@ -43,10 +43,12 @@ class Variable(msgspec.Struct, frozen=True, array_like=True):
     """The pickled value, as a handle has it; empty if it cannot be pickled."""
     problem: str = ""
     """Why it cannot be pickled."""
+    others: tuple[Place, ...] = ()
+    """The other variables of its group (sharing.py). The pickle then is a tuple of all their values."""
     refers_to: tuple[str, ...] = ()
-    """The globals that the value holds. If one of them is replaced, so is the value."""
-    aliases: tuple[str, ...] = ()
-    """Those of them that are data, and so have to be named to a pickler."""
+    """The definitions that the value holds. If one of them is replaced, so is the value."""
+    serial: bytes = b""
+    """Differs for a new object, also if its pickle is the same."""
     shape: str = ""
     """Only for a definition; see `shape_of`."""
 
@@ -58,11 +60,13 @@ class Script(NamedTuple):
     globals: dict[str, Any]
 
     def name_of(self, value: Any) -> str:
-        """Return the qualified name of a **definition**: a function or class that the script has under its own name.
-        Empty for any other value."""
+        """Return the qualified name of a **definition**: a function, class, sentinel or type alias that the script has
+        under its own name. Empty for any other value."""
         if not callable(value):
-            return ""
-        if isinstance(value, type | FunctionType):
+            if type(value).__name__ not in ("sentinel", "TypeAliasType"):
+                return ""
+            name = getattr(value, "__name__", None) if value.__module__ == "__main__" else None
+        elif isinstance(value, type | FunctionType):
             name = value.__qualname__ if value.__module__ == "__main__" else None
         else:  # a wrapper, such as that of `lru_cache`
             attributes = getattr(value, "__dict__", {})
@@ -114,7 +118,7 @@ def _write_place(owner: Any, step: str | int, value: Any) -> None:
         owner.__closure__[step].cell_contents = value
 
 
-ShortPickle = Callable[[Any, Script, Sequence[str], int], bytes | None]
+ShortPickle = Callable[[Any, Script, int], bytes | None]
 
 
 class _Seen(NamedTuple):
@@ -145,41 +149,48 @@ class Namespace:
             self._table = b""
             for variable in _VARIABLES.decode(table):
                 if not (only_new and variable.place in self._seen):
-                    self.take(variable)
+                    self._take(variable)
             if not only_new:
                 self._table = table
 
-    def take(self, variable: Variable) -> None:
+    def _take(self, variable: Variable) -> None:
         """Set a variable, unless the process has it already. Raises whatever its pickle raises."""
-        place = variable.place
-        owner = reduce(read_place, place[:-1], self.script.globals)
-        if owner is ABSENT or (place in self._pinned and not variable.shape):
-            return
-        seen = _Seen(variable, owner, tuple(self._loads[name] for name in variable.refers_to))
-        before = self._seen.get(place)
-        is_first = before is None or before.owner is not owner
-        if before is not None and not is_first and (before.variable, before.loads) == (variable, seen.loads):
+        places = (variable.place, *variable.others)
+        owners = [reduce(read_place, place[:-1], self.script.globals) for place in places]
+        wanted = [
+            (place, owner)
+            for place, owner in zip(places, owners, strict=True)
+            if owner is not ABSENT and (variable.shape or place not in self._pinned)
+        ]
+        loads = tuple(self._loads[name] for name in variable.refers_to)
+        known = [seen for place, owner in wanted if (seen := self._seen.get(place)) and seen.owner is owner]
+        if len(known) == len(wanted) and all((seen.variable, seen.loads) == (variable, loads) for seen in known):
             return
 
-        own = read_place(owner, place[-1])
+        own = [read_place(owner, place[-1]) for place, owner in zip(places, owners, strict=True)]
         if not variable.manifest:
-            if own is ABSENT and len(place) == 1:
-                name = str(place[0])
+            if own[0] is ABSENT and len(variable.place) == 1:
+                name = str(variable.place[0])
                 self.missing[name] = "; ".join(filter(None, (variable.problem, self.missing.get(name))))
-        elif not (is_first and own is not ABSENT and self._is_equal(own, variable)):
-            _write_place(owner, place[-1], resolve_handle(variable.manifest))
-            self._loads[str(place[0])] += len(place) == 1
-        self._seen[place] = seen
+        elif any(seen.variable.others == variable.others for seen in known) or not self._is_equal(own, variable):
+            found = resolve_handle(variable.manifest)
+            values = dict(zip(places, found if variable.others else (found,), strict=True))
+            for place, owner in wanted:
+                _write_place(owner, place[-1], values[place])
+            self._loads[str(variable.place[0])] += bool(variable.shape)
+        self._seen |= {place: _Seen(variable, owner, loads) for place, owner in wanted}
 
-    def _is_equal(self, own: Any, variable: Variable) -> bool:
-        """The process's own value is better than a copy: other things that the top has made may hold it."""
+    def _is_equal(self, own: list[Any], variable: Variable) -> bool:
+        """The process's own values are better than copies: other things that the top has made may hold them."""
         if variable.shape:
-            return self.script.name_of(own) == variable.place[0] and shape_of(own) == variable.shape
+            return self.script.name_of(own[0]) == variable.place[0] and shape_of(own[0]) == variable.shape
 
         sent = msgspec.msgpack.decode(variable.manifest, type=Manifest)
-        if sent.parts or self._short_pickle is None:
+        if sent.parts or self._short_pickle is None or any(value is ABSENT for value in own):
             return False
-        return self._short_pickle(own, self.script, variable.aliases, len(sent.inline)) == sent.inline
+        return (
+            self._short_pickle(tuple(own) if variable.others else own[0], self.script, len(sent.inline)) == sent.inline
+        )
 
     def pin(self, names: Iterable[str]) -> None:
         """Let these globals belong to this process, whatever the program sends."""
@@ -255,6 +266,20 @@ def find_or_load(name: str, pickled: bytes) -> Any:
     namespace = adopted()
     found = namespace.script.find(name) if namespace else ABSENT
     return pickle.loads(pickled) if found is ABSENT else found  # noqa: S301 - from a parent or a child of this process
+
+
+def make_class(make: Callable[..., type], arguments: tuple[Any, ...], bases: tuple[type, ...]) -> type:
+    """Make a class that comes by value. What the script's `__init_subclass__` has done for it arrives as data, and that
+    method's globals are not there yet."""
+    scripts = {base for first in bases for base in first.__mro__ if base.__module__ == "__main__"}
+    hooks = {base: vars(base)["__init_subclass__"] for base in scripts if "__init_subclass__" in vars(base)}
+    for base in hooks.keys() - SENT_CLASSES:
+        delattr(base, "__init_subclass__")
+    try:
+        return make(*arguments)
+    finally:
+        for base in hooks.keys() - SENT_CLASSES:
+            type.__setattr__(base, "__init_subclass__", hooks[base])
 
 
 def fill_class(kind: type, state: tuple[Callable[[type, Any], None], Any, bool]) -> None:

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from mesos_actor.features.workers.shell.code_pickler import CodePickler, ScriptGlobals, export_of, find_export
 from mesos_actor.features.workers.shell.handles import ClusterHandle
 from mesos_actor.features.workers.shell.modules import is_own_module
-from mesos_actor.features.workers.shell.namespace import ABSENT, Script, find
+from mesos_actor.features.workers.shell.namespace import Script
 from mesos_actor.features.workers.shell.outbox import OUTBOX
 from mesos_actor.features.workers.shell.snapshot import MAX_OBJECTS
 from mesos_actor.features.workers.shell.unpickling import resolve_call, resolve_handle, resolve_input
@@ -57,14 +57,14 @@ class Evaluated:
         return self._reduced
 
 
-def prelude(function: Callable[..., Any], *arguments: Any, keeps_result: bool = False) -> bytes:
+def prelude(function: Callable[..., Any], *arguments: Any) -> bytes:
     """Return opcodes that call a function of ours with plain arguments, and may stand before any pickle. They take no
-    position in its memo, or with `keeps_result` the next one."""
+    position in its memo."""
     file = io.BytesIO()
     pickler = pickle.Pickler(file, protocol=5)
     pickler.fast = True
     pickler.dump(Evaluated(function, *arguments))
-    return file.getvalue().removesuffix(pickle.STOP) + (pickle.MEMOIZE if keeps_result else b"") + pickle.POP
+    return file.getvalue().removesuffix(pickle.STOP) + pickle.POP
 
 
 class CallPickler(CodePickler):
@@ -99,8 +99,7 @@ class Pickling(NamedTuple):
     inputs: dict[Future[Any], int] | None = None
     defining: Collection[str] = ()
     is_variable: bool = False
-    aliases: Sequence[str] = ()
-    """The globals of the script that the pickle refers to, instead of copying their values."""
+    is_snapshot: bool = False
     pickler_class: type[CallPickler] = CallPickler
     inline_bytes: int = INLINE_BYTES
     """A longer pickle is cut into parts."""
@@ -112,13 +111,8 @@ class Pickling(NamedTuple):
         pickler.inputs = self.inputs
         pickler.defining = self.defining
         pickler.is_variable = self.is_variable
+        pickler.is_snapshot = self.is_snapshot
         pickler.handles = handles
-        if self.aliases and self.script is not None:
-            values = [self.script.globals.get(name, ABSENT) for name in self.aliases]
-            pickler.memo = {id(value): (position, value) for position, value in enumerate(values)}
-            for name in self.aliases:
-                file.write(prelude(find, self.script.program_id, name, keeps_result=True))
-            pickler.names.update(self.aliases)
         return pickler
 
 
@@ -162,12 +156,12 @@ def pickled(value: Any, how: Pickling) -> Parcel:
     return pickled_in_parts(value, how, OUTBOX, PART_BYTES)
 
 
-def short_pickle(value: Any, script: Script, aliases: Sequence[str], max_bytes: int) -> bytes | None:
+def short_pickle(value: Any, script: Script, max_bytes: int) -> bytes | None:
     """Return the pickle of a variable's value; b"" if it is longer than `max_bytes`, and None if it has none."""
     file = _Pieces(max_bytes)
     handles: list[Handle] = []
     try:
-        Pickling(script, is_variable=True, aliases=aliases).begin(file, handles).dump(as_variable(value))
+        Pickling(script, is_variable=True).begin(file, handles).dump(as_variable(value))
     except _TooLong:
         return b""
     except Exception:  # noqa: BLE001 - a user's class may raise anything
@@ -195,6 +189,7 @@ class _ValueFinder(CallPickler):
         super().__init__(io.BytesIO(), protocol=5)
         self.script = how.script
         self.defining = how.defining
+        self.is_snapshot = how.is_snapshot
         self.values: list[Any] = []
         self._searched = 0
 

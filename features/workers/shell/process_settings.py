@@ -5,7 +5,6 @@ from __future__ import annotations
 import locale
 import logging
 import os
-import re
 import sys
 import time
 import warnings
@@ -16,10 +15,7 @@ from operator import methodcaller
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from mesos_actor.features.job_client.shell_variables import stays_at_home
-
 _LOCAL_ZONE = Path("/etc/localtime")
-_QUOTED_WORDS = re.compile(r"""["'](\w+)["']""").findall
 _CATEGORIES = ("LC_COLLATE", "LC_MONETARY", "LC_NUMERIC", "LC_TIME")
 
 
@@ -37,12 +33,6 @@ def interpreter_variables() -> dict[str, str]:
         if name in ("PYTHONHASHSEED", "TZ", "LANG", "LANGUAGE") or name.startswith("LC_"):
             variables[name] = value
     return variables | {name: str(value) for name, value in flags.items() if value}
-
-
-def named_variables(sources: Iterable[str]) -> dict[str, str]:
-    """Return the environment variables that the program's code names, and so reads or sets."""
-    names = {word for source in sources for word in _QUOTED_WORDS(source)} & os.environ.keys()
-    return {name: os.environ[name] for name in sorted(names) if not stays_at_home(name, os.environ[name])}
 
 
 # -- settings that take more than one call -----------------------------------------------------------------------------
@@ -165,6 +155,8 @@ def _set_loggers(_module: Any, settings: tuple[int, dict[str, tuple[Any, ...]]])
             logger.handlers = list(map(_make_handler, handlers))
         for handler, described in zip(logger.handlers, handlers, strict=False):
             handler.setLevel(described.level)
+            if isinstance(handler, logging.FileHandler):
+                handler.mode = "a"  # one with `delay` has not opened its file yet, and would empty it
 
 
 def _is_library(logger_name: str) -> bool:

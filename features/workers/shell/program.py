@@ -8,10 +8,11 @@ import pickle
 import sys
 import zlib
 from pathlib import Path
-from types import FunctionType, ModuleType
+from types import ModuleType
 from typing import Any, NamedTuple
 
 from mesos_actor.features.workers.shell import script, top
+from mesos_actor.features.workers.shell.environment_variables import SentVariables, describe_variables, take_variables
 from mesos_actor.features.workers.shell.folder import (
     Folder,
     FolderMissing,
@@ -29,7 +30,7 @@ from mesos_actor.features.workers.shell.module_settings import (
 )
 from mesos_actor.features.workers.shell.namespace import PROGRAM_ID, Namespace, Script, adopt, own_script
 from mesos_actor.features.workers.shell.parcels import short_pickle
-from mesos_actor.features.workers.shell.process_settings import apply_settings, named_variables, read_settings
+from mesos_actor.features.workers.shell.process_settings import apply_settings, read_settings
 from mesos_actor.features.workers.shell.versions import OtherVersion, VersionCheck, describe_versions
 
 
@@ -42,7 +43,7 @@ class Program(NamedTuple):
     argv: list[str]
     folder: Folder
     versions: dict[str, str]
-    variables: dict[str, str]
+    variables: SentVariables
     plan: top.Plan | None
     settings: dict[str, Any]
     module_settings: list[Setting]
@@ -53,18 +54,21 @@ class Program(NamedTuple):
 
 
 def describe_program(
-    cwd: str, own_variables: set[str], requirements: str | None, *, runs_top: bool, has_settings: bool = True
+    cwd: str,
+    own_variables: set[str],
+    requirements: str | None,
+    *,
+    runs_top: bool,
+    has_settings: bool = True,
+    stand_in_bytes: int = top.LARGE_BYTES,
 ) -> Program:
     """Describe this process for workers that run in `cwd`, or else in its own directory. Raises OSError.
 
     The user has set `own_variables` for the workers. `requirements` are those of their environment; None if the user
-    has chosen an interpreter or an image, whatever its versions are.
+    has chosen an interpreter or an image, whatever its versions are. `stand_in_bytes` is as for `top.plan`.
     """
     main = own_script().globals
     modules = used_modules()
-    functions = (value for value in list(main.values()) if type(value) is FunctionType and value.__globals__ is main)
-    sources = [script.running_source() or repr([function.__code__.co_consts for function in functions])]
-    variables = named_variables([*sources, *map(source_of, modules)])
     found = script.running_top() if runs_top else None
     return Program(
         PROGRAM_ID,
@@ -72,8 +76,8 @@ def describe_program(
         list(map(str, sys.argv)),
         describe_folder(cwd, modules),
         {} if requirements is None else describe_versions(requirements),
-        {name: value for name, value in variables.items() if name not in own_variables},
-        found and top.plan(found),
+        describe_variables(script.running_source(), found, map(source_of, modules), own_variables),
+        found and top.plan(found, stand_in_bytes),
         read_settings() if has_settings else read_settings(["zone"]),
         read_module_settings(modules) if has_settings else [],
     )
@@ -87,13 +91,14 @@ class Entered:
         self.encoded = encoded
         self._versions = VersionCheck(program.versions)
         sys.argv = program.argv
-        os.environ.update(program.variables)
+        after_top = take_variables(program.variables)
         enter_folder(program.folder, sandbox)
 
         self.namespace = _become_main(program)
         if program.plan is not None:
             script.inherited[:] = [program.plan.top]
             top.run(program.plan, self.namespace, sandbox)
+            after_top()
             forget_misses()
             self._versions.refusal = ""
         apply_settings(program.settings)

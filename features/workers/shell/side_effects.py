@@ -40,6 +40,7 @@ _OF_THE_CLUSTER = re.compile(rb"MESOS_.*|\w+_VISIBLE_DEVICES").fullmatch
 _WRITERS = re.compile(
     r"(im)?write_\w+|imwrite|save(_model|_pretrained|_weights|_file)?|to_(hdf|netcdf|parquet|sql|zarr)|connect"
 ).fullmatch
+_DATABASES = ("shelve", "dbm")
 _OPENERS = frozenset({"File", "Dataset", "HDFStore", "open_file"})
 
 
@@ -63,6 +64,9 @@ def acts_unannounced(statement: ast.stmt, functions: Mapping[str, ast.stmt]) -> 
             match node:
                 case ast.Attribute(ast.Name("atexit")):
                     return True
+                case ast.Call(ast.Attribute(module, "open"), arguments) if ast.unparse(module).startswith(_DATABASES):
+                    if "'r'" not in map(ast.unparse, arguments):
+                        return True
                 case ast.Call(ast.Name(name)) if name in functions:
                     waiting += [] if name in called else [functions[name]]
                     called.add(name)

@@ -1,19 +1,18 @@
 """Collects the variables of the script that a pickle may use, at home. namespace.py takes them in a worker.
 
-Each variable is pickled by itself, so its bytes change only if the program changes that variable. A definition goes by
-value too, for a process whose top has not made it. Its attributes, defaults and cells are variables of their own.
+Each variable is pickled by itself, or with those that share an object with it. So its bytes change only if the program
+changes it. A definition goes by value too, for a process whose top has not made it.
+ Its attributes, defaults and cells are variables of their own.
 """
 
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
 import re
 from abc import ABCMeta
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
-from itertools import islice
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
@@ -39,6 +38,7 @@ from mesos_actor.features.workers.shell.parcels import (
     pickled_in_parts,
     prelude,
 )
+from mesos_actor.features.workers.shell.sharing import Datum, Sharing
 from mesos_actor.features.workers.shell.snapshot import Snapshot
 from mesos_actor.features.workers.values import INLINE_BYTES, SCALARS, Handle, Manifest, Outbox, Parcel
 from mesos_actor.protocol.errors import InvalidInput
@@ -47,10 +47,7 @@ MAX_CACHED = 64
 """Limit on the sets of names whose variables are kept. A full cache is emptied."""
 MAX_CACHED_BYTES = 256 << 10
 """Limit on the size of variables that are kept, because the cache keeps their values alive."""
-MAX_SEARCHED = 1_000
-"""Limit on the objects inside a variable among which other globals are sought."""
 _WORDS = re.compile(r"[A-Za-z_][A-Za-z_0-9]*").findall
-_NOT_DATA = (*SCALARS, type, ModuleType, FunctionType)
 
 
 class _Definition(NamedTuple):
@@ -59,6 +56,7 @@ class _Definition(NamedTuple):
     parcel: Parcel | Exception
     definitions: dict[str, Any]
     shape: str
+    serial: bytes
 
     def is_current(self, script: Script) -> bool:
         return all(script.find(name) is value for name, value in self.definitions.items())
@@ -80,6 +78,7 @@ class _Changeable(NamedTuple):
 
 
 _DEFINITIONS: dict[tuple[str, str, type[CallPickler]], _Definition] = {}
+_SHARING: dict[tuple[str, type[CallPickler]], Sharing] = defaultdict(Sharing)
 _CACHE: dict[frozenset[str], Variables] = {}
 
 
@@ -93,7 +92,8 @@ class Variables:
         self._script = how.script
         self._how = how._replace(is_variable=True)
         self._definitions: list[Variable] = []
-        self._data: list[Variable] = []
+        self._data: list[Datum] = []
+        self._sharing = _SHARING[self._script.program_id, how.pickler_class]
         self._parcels: list[Parcel] = []
         self._errors: list[tuple[str, Exception]] = []
         self._watched: list[tuple[Any, str | int, Any]] = []
@@ -101,17 +101,20 @@ class Variables:
         self._changeable: list[_Changeable] = []
         self._visited: set[str] = set()
         self._walked: set[int] = set()
-        self._shared: dict[int, str] | None = None
 
         self._waiting = deque(sorted(names))
         self._visit_waiting()
         if not self._visited.isdisjoint(("eval", "exec")):  # the text to evaluate may be among the data
-            texts = (parcel.manifest.inline.decode("latin-1") for parcel in self._parcels)
+            parcels = (*self._parcels, *(datum.parcel for datum in self._data))
+            texts = (parcel.manifest.inline.decode("latin-1") for parcel in parcels)
             self._waiting += sorted({word for text in texts for word in _WORDS(text)} & self._script.globals.keys())
             self._visit_waiting()
 
         # A value's pickle may run the script's code, so the definitions and the modules come first.
-        variables = self._definitions + self._data
+        self._data.sort(key=lambda datum: not _is_module(datum))
+        data = list(map(self._of_group, self._sharing.group(self._data)))
+        modules = sum(map(_is_module, self._data))
+        variables = data[:modules] + self._definitions + data[modules:]
         self._table = msgspec.msgpack.encode(variables) if variables else b""
         self._preludes: dict[bool, bytes] = {}
         self._blocks = tuple(block for parcel in self._parcels for block in parcel.blocks)
@@ -175,7 +178,9 @@ class Variables:
 
         for other in sorted(definition.definitions):
             self._visit(other, defining)
-        self._definitions.append(self._variable((name,), definition.parcel, shape=definition.shape))
+        self._definitions.append(
+            self._variable((name,), definition.parcel, shape=definition.shape, serial=definition.serial)
+        )
         self._walk((name,), value)
 
     def _pickle_definition(self, name: str, value: Any, defining: tuple[str, ...]) -> _Definition:
@@ -184,30 +189,36 @@ class Variables:
         definitions = {name: value}
         if isinstance(parcel, Parcel):
             definitions |= {other: self._script.find(other) for other in self._definitions_among(parcel.names)}
-            # A notebook's cell that runs again makes a new definition, also if its pickle is the same.
-            parcel = with_prelude(parcel, prelude(len, os.urandom(8)), (), self._how.inline_bytes)
-        return _Definition(parcel, definitions, shape_of(value))
+        return _Definition(parcel, definitions, shape_of(value), os.urandom(4))
 
     def _definitions_among(self, names: Iterable[str]) -> list[str]:
         return [name for name in names if self._script.name_of(self._script.find(name)) == name]
 
     def _add_data(self, place: Place, value: Any) -> None:
-        how = self._how._replace(aliases=self._find_aliases(value, place))
         snapshot = Snapshot(value)
-        parcel = _attempt(value, how)
-        held: tuple[str, ...] = ()
-        if isinstance(parcel, Parcel):
-            if not snapshot.is_constant:
-                self._changeable.append(_Changeable(value, how, parcel.manifest, snapshot))
-            held = tuple(sorted({*how.aliases, *self._definitions_among(parcel.names)}))
-            for name in held:
-                self._visit(name, ())
+        parcel = _attempt(value, self._how)
+        if isinstance(parcel, Exception):
+            self._definitions.append(self._variable(place, parcel))
+            return
 
-        variable = self._variable(place, parcel, refers_to=held, aliases=tuple(how.aliases))
-        if isinstance(value, ModuleType) and len(place) == 1:
-            self._definitions.insert(0, variable)
-        else:
-            self._data.append(variable)
+        if not snapshot.is_constant:
+            self._changeable.append(_Changeable(value, self._how, parcel.manifest, snapshot))
+        self._data.append(Datum(place, value, parcel))
+        self._waiting += sorted(parcel.names)
+        self._waiting += (str(partner[0]) for partner in self._sharing.partners_of(place))
+
+    def _of_group(self, group: list[Datum]) -> Variable:
+        first, *others = group
+        parcel = first.parcel
+        if others:
+            parcel = pickled(tuple(as_variable(member.value) for member in group), self._how)
+        return self._variable(
+            first.place,
+            parcel,
+            others=tuple(member.place for member in others),
+            refers_to=tuple(sorted(self._definitions_among(parcel.names))),
+            serial=b"".join(map(self._sharing.serial_of, group)),
+        )
 
     def _variable(self, place: Place, parcel: Parcel | Exception, **fields: Any) -> Variable:
         if isinstance(parcel, Exception):
@@ -240,21 +251,9 @@ class Variables:
             elif is_data and value is not ABSENT:
                 self._add_data((*place, step), value)
 
-    # -- globals that share an object ---------------------------------------------------------------------------------
 
-    def _find_aliases(self, value: Any, place: Place) -> tuple[str, ...]:
-        """Return the other globals whose objects are inside `value`. In a worker, they must be inside it too."""
-        if isinstance(value, _NOT_DATA):
-            return ()
-        if self._shared is None:
-            self._shared = _shared_objects(self._script)
-
-        first_name = self._shared.get(id(value))
-        if first_name is not None and (first_name,) != place:
-            return (first_name,)
-        inside = {self._shared[key] for key in _objects_in(value) if key in self._shared and key != id(value)}
-        # Two globals that hold each other cannot both come first.
-        return tuple(name for name in sorted(inside) if id(value) not in _objects_in(self._script.find(name)))
+def _is_module(datum: Datum) -> bool:
+    return isinstance(datum.value, ModuleType) and len(datum.place) == 1
 
 
 def _attempt(value: Any, how: Pickling) -> Parcel | Exception:
@@ -271,6 +270,8 @@ def _steps_of(code: Any, script: Script) -> Iterator[tuple[str | int, bool]]:
     if isinstance(code, type):
         is_plain = type(code) in (type, ABCMeta)  # a metaclass, such as that of enums, has its own use of attributes
         for name, value in list(vars(code).items()):
+            if name == "__annotate_func__":  # it holds the whole class; the annotations are in the class's pickle
+                continue
             is_special = name.startswith("__") or name == "_abc_impl"
             is_patched = type(value) is FunctionType and value.__globals__ is script.globals
             yield name, is_patched or (is_plain and not is_special and not hasattr(type(value), "__get__"))
@@ -295,35 +296,6 @@ def _is_part_of(owner: Any, step: str | int, value: Any, script: Script) -> bool
     if step in ("__wrapped__", "func", "fget", "fset", "fdel") or isinstance(step, int):
         return type(value) is FunctionType or hasattr(type(value), "__get__")
     return False
-
-
-def _shared_objects(script: Script) -> dict[int, str]:
-    """Return the first name of each object that the script's functions use as a global. Other globals, such as a loop's
-    variable, would make a value's pickle change although the value does not."""
-    used: set[str] = set()
-    for value in list(script.globals.values()):
-        members = list(vars(value).values()) if isinstance(value, type) and script.name_of(value) else [value]
-        for member in members:
-            while hasattr(type(member), "__get__") and hasattr(member, "__wrapped__"):
-                member = member.__wrapped__
-            if type(member) is FunctionType and member.__globals__ is script.globals:
-                used |= global_names(member.__code__)
-
-    items = [item for item in list(script.globals.items()) if item[0] in used]
-    is_data = (item for item in items if not isinstance(item[1], (*_NOT_DATA, tuple)) and not script.name_of(item[1]))
-    return {id(value): name for name, value in reversed(list(is_data))}
-
-
-def _objects_in(value: Any) -> set[int]:
-    """Return the ids of the first objects inside a value."""
-    found = {id(value)}
-    waiting = deque([value])
-    while waiting and len(found) < MAX_SEARCHED:
-        for inner in islice(gc.get_referents(waiting.popleft()), MAX_SEARCHED):
-            if id(inner) not in found and not isinstance(inner, _NOT_DATA):
-                found.add(id(inner))
-                waiting.append(inner)
-    return found
 
 
 def with_prelude(parcel: Parcel, opcodes: bytes, needed: Iterable[Parcel], inline_bytes: int) -> Parcel:
@@ -368,5 +340,5 @@ def variables_of(names: frozenset[str]) -> Variables:
 
 def put(value: Any, outbox: Outbox = OUTBOX) -> Handle:
     """Pickle a value once, for any number of calls. Raises pickling errors and InvalidInput."""
-    parcel = pickled_in_parts(value, Pickling(own_script()), outbox, inline_bytes=0)
+    parcel = pickled_in_parts(value, Pickling(own_script(), is_snapshot=True), outbox, inline_bytes=0)
     return Handle(variables_of(parcel.names).added_to(parcel, inline_bytes=0, only_new=True))

@@ -94,6 +94,38 @@ STATE = {
         with Pool(1) as pool: print(list(pool.map(work, range(3))))
         """,
     ),
+    "globals share the objects inside them": Script(
+        """
+        import random
+        class City:
+            def __init__(self): self.size = random.random()
+        CITIES = [City() for _ in range(3000)]
+        DEMAND = {city: 10 for city in CITIES[::-500]}
+        LEFT, RIGHT = {}, {}
+        LEFT["other"], RIGHT["other"] = RIGHT, LEFT
+        SEEN = []
+        def count(n):
+            SEEN.append(n)
+            return len(CITIES), len(SEEN)
+        def work(n): return sum(DEMAND.get(city, 0) for city in CITIES), LEFT["other"] is RIGHT, count(n)
+        """,
+        """
+        with Pool(1) as pool: print([pool.submit(function, 1).result() for function in (work, count, work)])
+        """,
+    ),
+    "subclasses register themselves": Script(
+        """
+        NAMES = []
+        class Plugin:
+            registry = []
+            def __init_subclass__(cls):
+                Plugin.registry.append(cls)
+                NAMES.append(cls.__name__)
+        class First(Plugin): ...
+        class Second(Plugin): ...
+        def work(n): return [kind.__name__ for kind in Plugin.registry], NAMES, Plugin.registry[0] is First
+        """
+    ),
     "an initializer's globals belong to its process": Script(
         """
         TABLE = None
@@ -153,6 +185,47 @@ RESULTS = {
         job.finish()
         print(LOG, Job.count, type(job) is Job, colour is Colour.RED, function is work, type(error) is Failed, fresh)
         """,
+    ),
+    "annotations are evaluated late": Script(
+        """
+        import annotationlib, dataclasses, typing
+        if typing.TYPE_CHECKING:
+            from decimal import Decimal
+        type Tree[T] = list[Tree[T] | T]
+        @dataclasses.dataclass
+        class Node:
+            value: int
+            next: Node | None = None
+        class Box[T: int]:
+            size: float
+            content: Tree[T]
+        class Priced:
+            price: Decimal
+        def first[T](items: list[T], price: Decimal) -> T: return items[0]
+        def work(n: int) -> Node:
+            hints = typing.get_type_hints(Node), Box.__annotations__, work.__annotations__
+            unknown = list(annotationlib.get_annotations(Priced, format=annotationlib.Format.STRING))
+            return Node(first([n], None), Node(0)), str(hints), unknown, str(Tree.__value__), str(Box[int])
+        """
+    ),
+    "lazy imports and sentinels": Script(
+        """
+        lazy import json
+        lazy import xml.dom.minidom
+        lazy from fractions import Fraction
+        lazy from helper import scale
+        MISSING = sentinel("MISSING")
+        RATES = frozendict(low=1)
+        def work(n=MISSING):
+            tag = xml.dom.minidom.parseString("<a/>").firstChild.tagName
+            return n, n is MISSING, json.dumps(RATES["low"]), Fraction(1, 3), scale(2), tag
+        """,
+        """
+        with Pool(1) as pool:
+            rows = pool.submit(work).result(), pool.submit(work, MISSING).result()
+        print(rows, rows[0][0] is MISSING)
+        """,
+        files={"helper.py": "def scale(n): return 7 * n"},
     ),
     "definitions are found by name": Script(
         """
@@ -238,6 +311,51 @@ SETTINGS = {
             def score(n): return n * WEIGHTS["a"] + THRESHOLD
             """
         },
+    ),
+    "ordinary settings with suspicious names, and a module that a call imports": Script(
+        """
+        import os, settings
+        os.environ["STAGE"] = "top"
+        def work(n):
+            import settings as late
+            names = ("MAX_TOKENS", "SORT_KEY", "TEMP", "STAGE", "APP_" + "rate".upper())
+            return [os.environ.get(name) for name in names], late.MAX_TOKENS
+        """,
+        """
+        settings.MAX_TOKENS = 5
+        os.environ["STAGE"] = "main"
+        with Pool(1) as pool: print(list(pool.map(work, range(2))))
+        """,
+        {"settings.py": "MAX_TOKENS = 100"},
+        {"MAX_TOKENS": "5", "SORT_KEY": "age", "TEMP": "300", "APP_RATE": "2"},
+    ),
+    "settings beside a large value, or beside a write": Script(
+        """
+        import numpy as np, lookup
+        TABLE = np.arange(3_000_000) % 10
+        lookup.load(TABLE)
+        if TABLE.size:
+            LOG = open("debug.txt", "w")
+            np.seterr(all="raise")
+        def work(n): return lookup.size(), np.geterr()["divide"]
+        """,
+        files={"lookup.py": "TABLES = []\ndef load(table): TABLES.append(table)\ndef size(): return len(TABLES[0])"},
+        needs_guard=True,
+    ),
+    "a top empties no shelf and no log": Script(
+        """
+        import logging, shelve
+        SHELF = shelve.open("results", "n")
+        logging.basicConfig(level="INFO", handlers=[logging.FileHandler("run.log", "w", delay=True)])
+        def work(n): logging.info("call")
+        """,
+        """
+        SHELF["first"] = 1
+        SHELF.close()
+        logging.info("program")
+        with Pool(1) as pool: pool.submit(work, 1).result()
+        print(dict(shelve.open("results", "r")), open("run.log").read())
+        """,
     ),
     "a module that is imported by a computed name": Script(
         """

@@ -78,11 +78,17 @@ def test_a_call_gets_what_the_program_has_changed_since_and_keeps_the_rest(share
         print(*pool.submit(work).result())
         SEEN.extend("abc")
         print(*pool.submit(work).result())
+        SEEN = list("abc")
+        print(*pool.submit(work).result())
+        handles = []
+        for SCALE in (5, 6):
+            handles.append(pool.put(lambda: SCALE))
+        print(*pool.map(lambda function: function(), handles))
     """
 
     lines = printed(shared, tmp_path, Script(top, main), has_guard=has_guard).splitlines()
 
-    assert lines == ["1 0 old old 1", "2 3 new new 2", "2 3 new new 4"]
+    assert lines == ["1 0 old old 1", "2 3 new new 2", "2 3 new new 4", "2 3 new new 4", "5 6"]
 
 
 @pytest.mark.parametrize("has_guard", [True, False])
@@ -138,15 +144,26 @@ def test_neither_an_edited_top_nor_a_tops_own_work_is_run(shared, tmp_path):
 
 def test_credentials_stay_at_home_unless_a_call_uses_their_global(shared, tmp_path):
     top = """
-    import os, settings
-    API_KEY = os.environ.get("API_KEY")
-    os.environ.setdefault("COPY", API_KEY or "")
-    def work(): return os.environ.get("API_KEY"), globals()["API" + "_KEY"], settings.LOGIN
+    import os, sys, settings
+    LOGIN = os.environ["API_KEY"]
+    sys.login = LOGIN
+    def work():
+        return os.environ.get("API_KEY"), getattr(sys, "login", None), settings.HEADERS, settings.COPY.get("API_KEY")
     """
-    files = {"settings.py": "import os\nLOGIN = dict(password=os.environ.get('API_KEY'))"}
-    script = Script(top, "with Pool(1) as pool: print(pool.submit(work).result())", files, {"API_KEY": "swordfish"})
+    module = "import os\nHEADERS = ['Bearer ' + os.environ.get('API_KEY', '')]\nCOPY = os.environ.copy()"
+    main = "with Pool(1) as pool: print(pool.submit(work).result())"
 
-    assert printed(shared, tmp_path, script) == "(None, None, {'password': None})\n"
+    ended = run(shared, tmp_path, Script(top, main, {"settings.py": module}, {"API_KEY": "swordfish"}))
+
+    assert ended.stdout == "(None, None, ['Bearer '], None)\n"
+    assert "your variable API_KEY has stayed at home" in ended.stderr
+
+
+def test_the_workers_own_variables_win_over_the_top(shared, tmp_path):
+    top = "import os\nos.environ['STAGE'] = 'top'\ndef work(): return os.environ['STAGE']"
+    main = "with Pool(1, env={'STAGE': 'worker'}) as pool: print(pool.submit(work).result())"
+
+    assert printed(shared, tmp_path, Script(top, main)) == "worker\n"
 
 
 def test_a_global_that_cannot_be_had_is_named_with_the_reason(shared, tmp_path):

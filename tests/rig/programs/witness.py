@@ -4,7 +4,6 @@ A power cut or SIGKILL leaves no line, so the witness also says every second tha
 """
 
 import os
-import select
 import signal
 import sys
 import time
@@ -39,9 +38,10 @@ def main() -> int:
     for number in STOP_SIGNALS:
         signal.signal(number, pass_on)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
-    handle = os.pidfd_open(child)
-    while not select.select([handle], [], [], 1)[0]:
-        append("alive")
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
+    while not os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+        if signal.sigtimedwait([signal.SIGCHLD], 1) is None:
+            append("alive")
 
     signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
     status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])

@@ -131,7 +131,7 @@ def test_a_scheduler_that_is_refused_breaks_everything_with_the_reason(served: S
 def test_calls_that_cannot_be_sent_say_why(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     with executor(served) as pool:
         monkeypatch.setattr(values, "MAX_VALUE_BYTES", 1000)
-        assert isinstance(pool.submit(len, [bytes(1001)]).exception(10), InvalidInput)
+        assert isinstance(pool.submit(len, [bytes(100_001)]).exception(10), InvalidInput)
 
 
 @pytest.mark.zmq

@@ -39,32 +39,30 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: pipx run build
+      - run: pipx run uv build --python 3.15
       - run: pipx run twine check --strict dist/*
       - uses: actions/upload-artifact@v4
         with:
           name: python
           path: dist/
 
-  # The package uses the system's Python, so each release of Debian gets its own.
+  # The package has its own Python, so one that is built on the oldest supported Debian runs on the later ones too.
   debian:
     needs: version
     runs-on: ubuntu-latest
     timeout-minutes: 20
-    strategy:
-      matrix:
-        suite: [bookworm, trixie]
-    container: debian:${{ matrix.suite }}
+    container: debian:bookworm
     steps:
-      - run: apt-get update -q && apt-get install -y -q --no-install-recommends ca-certificates git python3-venv
+      - run: apt-get update -q && apt-get install -y -q --no-install-recommends ca-certificates git pipx
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: package=$(scripts/release/deb) && mv "$package" "${package%.deb}_${{ matrix.suite }}.deb"
+      - run: pipx run uv python install 3.15
+      - run: PATH=$HOME/.local/bin:$PATH scripts/release/deb
       - uses: actions/upload-artifact@v4
         with:
-          name: debian-${{ matrix.suite }}
+          name: debian
           path: dist/
 
   # Trusted publishing: PyPI accepts this job's identity, so no token is stored. It runs none of the project's code.

@@ -17,10 +17,10 @@ jobs:
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 45
-    # Debian, because the script installs Chromium and a kernel from its packages. The image has Python 3.11 and 3.13.
+    # Debian, because the script installs Chromium and a kernel from its packages.
     # Tests of mounts and namespaces need the privileges, and tests of orphans need an init that reaps them.
     container:
-      image: python:3.13-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

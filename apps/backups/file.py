@@ -87,7 +87,7 @@ def _read_history(file: BinaryIO) -> Iterator[HistoryRows]:
         state.update(page)
         try:
             yield msgspec.json.decode(page, type=HistoryRows)
-        except (msgspec.DecodeError, RecursionError, UnicodeDecodeError):
+        except msgspec.DecodeError, RecursionError, UnicodeDecodeError:
             raise InvalidInput(_DAMAGED) from None
 
     if line != _END_OF_HISTORY % state.hexdigest().encode():

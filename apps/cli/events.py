@@ -123,7 +123,7 @@ def _moment(option: str, text: str, now: datetime, after: datetime | None = None
 
     try:
         return datetime.fromtimestamp(now.timestamp() - duration_ms(text, option) / 1_000, now.tzinfo)
-    except (ValueError, OverflowError, InvalidInput):
+    except ValueError, OverflowError, InvalidInput:
         raise InvalidInput(f"{option}: {text!r} is not a time; write 10m, 03:05 or 2026-12-24T03:05") from None
 
 

@@ -130,7 +130,7 @@ def _is_readable(row: Row) -> bool:
         _notes(row)
         for column in SERVICES:
             column.cell(row)
-    except (ArithmeticError, AttributeError, LookupError, TypeError):
+    except ArithmeticError, AttributeError, LookupError, TypeError:
         return False
     return True
 

@@ -170,7 +170,7 @@ def show(
             print_job(found, report)
 
 
-def _print_definition(cluster: Connection, job: "JobRow") -> None:
+def _print_definition(cluster: Connection, job: JobRow) -> None:
     from mesos_actor.features.job_client.shell.definitions import read_definition
 
     content = read_definition(cluster, job)
@@ -220,7 +220,7 @@ def tasks(
         raise BadParameter("give the job once, as JOB or with --job")
     match = _match(agent_id=agent, hostname=host, state=state.upper())
 
-    async def of_job(client: Client) -> "list[TaskRow]":
+    async def of_job(client: Client) -> list[TaskRow]:
         found = await tasks_of(client, JobTarget(await find_job(client, job or framework)))
         found = found if in_full else without_rerun(found)
         return [task for task in found if match.items() <= task.items()]
@@ -233,7 +233,7 @@ def tasks(
     print_rows(rows, TASKS, as_json, _empty(match | _match(state=state), "tasks", "no tasks"))
 
 
-def _live_then_latest(task: "TaskRow") -> tuple[bool, int]:
+def _live_then_latest(task: TaskRow) -> tuple[bool, int]:
     return (True, -task["updated_us"]) if is_terminal(TaskState(task["state"])) else (False, 0)
 
 
@@ -318,7 +318,7 @@ def why(
         print("", report, sep="\n")
 
 
-def _print_quiet_tasks(cluster: Connection, rows: "Sequence[Explanation]") -> None:
+def _print_quiet_tasks(cluster: Connection, rows: Sequence[Explanation]) -> None:
     running: list[TaskRow] = [row for row in rows if row["kind"] == "task" and row["state"] == "RUNNING"]
     first = rows[0]
     if first["kind"] == "framework" and first.get("tasks"):
@@ -332,7 +332,7 @@ def _print_quiet_tasks(cluster: Connection, rows: "Sequence[Explanation]") -> No
         print(line)
 
 
-def _report_of_failures(cluster: Connection, job: "JobRow") -> "JobReport | None":
+def _report_of_failures(cluster: Connection, job: JobRow) -> JobReport | None:
     """Return the job's report if anything of the job has failed."""
     is_untroubled = state_of(job) == "finished" or ("progress" in job and not job["progress"]["failed"])
     if is_untroubled and kind_of(job) != "service" and AGAIN_LABEL not in job["labels"]:
@@ -344,7 +344,7 @@ def _report_of_failures(cluster: Connection, job: "JobRow") -> "JobReport | None
     return report if report.state == "failed" or any(group.state == "failed" for group in report.failures) else None
 
 
-async def _explain(client: Client, subject: str, job: str, all_hosts: bool) -> "Sequence[Explanation]":
+async def _explain(client: Client, subject: str, job: str, all_hosts: bool) -> Sequence[Explanation]:
     hosts = [] if job else agents_named(await client.query("agents/named", {"name": subject}), subject)
     if hosts:
         return [row for host in hosts for row in await client.query("why", _match(agent_id=host["agent_id"]))]

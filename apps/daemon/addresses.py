@@ -140,6 +140,6 @@ def resolved(name: str) -> list[str]:
     """Return the addresses of a host, IPv4 first; none if it does not resolve. Waits for the name server."""
     try:
         found = socket.getaddrinfo(name, None, proto=socket.IPPROTO_TCP)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     return [str(entry[4][0]) for entry in sorted(found, key=lambda entry: entry[0])]

@@ -100,5 +100,5 @@ def _read_owners(work_dir: Path) -> list[_Host | None]:
 def _read_owner(directory: Path) -> _Host | None:
     try:
         return msgspec.json.decode((directory / HOST_FILE).read_bytes(), type=_Host)
-    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):  # the host's next start writes the file anew
+    except FileNotFoundError, NotADirectoryError, msgspec.DecodeError:  # the host's next start writes the file anew
         return None

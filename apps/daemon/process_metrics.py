@@ -97,5 +97,5 @@ def _launcher_pid(lock: Path) -> int:
     try:
         pid = int(lock.read_bytes())
         return pid if str(lock.parent) in psutil.Process(pid).cmdline() else 0
-    except (OSError, ValueError, psutil.Error):
+    except OSError, ValueError, psutil.Error:
         return 0

@@ -43,7 +43,7 @@ def check_release(directory: Path) -> Release | None:
     path = directory / RELEASE_FILE
     try:
         found = releases.parse_release(path.read_text(errors="replace"))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
     if found < releases.FIRST_ROLLING:

@@ -67,7 +67,7 @@ def _has_older_store(store: Path) -> bool:
                     return True
                 query = "SELECT record FROM kept WHERE actor = 'agent' AND key = ?"
                 identities = [decode_record(row[0]) for row in database.execute(query, (IDENTITY_KEY,))]
-        except (sqlite3.Error, StorageError):
+        except sqlite3.Error, StorageError:
             return False  # the store is empty or damaged, which its opening reports
     return any(isinstance(identity, AgentIdentityRecord) and not identity.resources for identity in identities)
 

@@ -50,7 +50,7 @@ def _convert_record(packed: bytes) -> bytes:
         log_offset = LENGTH_BYTES + int.from_bytes(inflated[:LENGTH_BYTES])
         log = msgspec.msgpack.decode(inflated[log_offset:], type=CondensedLog)
         submission = convert_submission(log.submission)
-    except (zlib.error, msgspec.DecodeError, RecursionError):
+    except zlib.error, msgspec.DecodeError, RecursionError:
         return packed
     if submission == log.submission:
         return packed

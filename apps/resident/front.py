@@ -57,7 +57,7 @@ def hand_over(program: str) -> None:
             return
         link, worker = found
         _prepare_worker(link, worker, _describe(program, inherited))
-    except (OSError, ImportError):
+    except OSError, ImportError:
         return  # a resident only saves time, so no trouble with it is the user's
 
     _stand_in(link, worker)
@@ -107,7 +107,7 @@ def _describe(program: str, inherited: list[int]) -> CommandRequest:
     return request
 
 
-def _find_worker(circumstances: list[object], inherited: list[int]) -> "tuple[socket, peers.Process] | None":
+def _find_worker(circumstances: list[object], inherited: list[int]) -> tuple[socket, peers.Process] | None:
     """Return a connection and its authenticated worker; None if no resident listens. Raises OSError."""
     name = address.socket_name(circumstances)
     link = peers.new_socket()
@@ -129,7 +129,7 @@ def _find_worker(circumstances: list[object], inherited: list[int]) -> "tuple[so
     return None
 
 
-def _prepare_worker(link: "socket", worker: peers.Process, request: CommandRequest) -> None:
+def _prepare_worker(link: socket, worker: peers.Process, request: CommandRequest) -> None:
     """Return when the worker waits for GO. Raises OSError, and has then closed `link` and `worker`."""
     opened: list[int] = []
     try:
@@ -147,7 +147,7 @@ def _prepare_worker(link: "socket", worker: peers.Process, request: CommandReque
         raise
 
 
-def _stand_in(link: "socket", worker: peers.Process) -> "NoReturn":
+def _stand_in(link: socket, worker: peers.Process) -> NoReturn:
     """Let the command run, pass our signals on, and end as it has."""
     received: list[int] = []
 
@@ -189,7 +189,7 @@ def _send_signal(worker: peers.Process, number: int) -> None:
         return  # the worker has ended, and its status is on its way
 
 
-def _exit_with(status: int) -> "NoReturn":
+def _exit_with(status: int) -> NoReturn:
     """End with an exit status or, if that is negative, by that signal."""
     if status >= 0:
         posix._exit(status)

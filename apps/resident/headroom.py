@@ -69,6 +69,6 @@ def _has_headroom_in(cgroup: Path, needed: Headroom) -> bool:
 def _read_limit(path: Path) -> int | None:
     try:
         text = path.read_text().strip()
-    except (FileNotFoundError, PermissionError):  # the controller is off, or a cgroup above a task is hidden from it
+    except FileNotFoundError, PermissionError:  # the controller is off, or a cgroup above a task is hidden from it
         return None
     return None if text == "max" else int(text)

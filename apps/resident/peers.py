@@ -41,7 +41,7 @@ class Process:
         self.pid = pid
         self._directory = posix.open(f"/proc/{pid}", posix.O_RDONLY | posix.O_DIRECTORY)
 
-    def __enter__(self) -> "Process":
+    def __enter__(self) -> Process:
         return self
 
     def __exit__(self, *_: object) -> None:

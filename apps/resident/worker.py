@@ -30,7 +30,7 @@ def work(link: socket.socket, circumstances: list[object]) -> NoReturn:
         link.settimeout(None)
         if link.recv(len(GO)) != GO:
             raise ConnectionError("the front has given up")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         os._exit(1)  # the front runs the command itself
 
     status = programs.run(request.program) & 0xFF

@@ -81,7 +81,7 @@ def measure(python: str, system: str, calls: int, commands: int) -> Figures:
         ) as child:
             try:
                 printed, _ = child.communicate(timeout=RUN_LIMIT_S)
-            except (KeyboardInterrupt, subprocess.TimeoutExpired):
+            except KeyboardInterrupt, subprocess.TimeoutExpired:
                 child.send_signal(signal.SIGINT)  # SIGKILL would leave its cluster running
                 child.communicate()
                 raise

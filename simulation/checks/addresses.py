@@ -43,7 +43,7 @@ class NoAddressLeadsToAnotherJob(ClusterInvariant):
         self._clients.add(message.framework_id)
         try:
             endpoints = msgspec.convert(msgspec.json.decode(message.rows, type=list[object])[1:], list[Endpoint])
-        except (msgspec.DecodeError, UnicodeError):
+        except msgspec.DecodeError, UnicodeError:
             return  # an unauthorized message, from which no agent learns an address
 
         for endpoint in endpoints:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Generic
+from typing import Any, Generic, TypeVar
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.callback_names import provide
@@ -18,14 +18,7 @@ from mesos_actor.simulation.cluster.task_threads import SimCallbackHost
 from mesos_actor.simulation.world.callbacks import Callback
 from mesos_actor.simulation.world.world import NotReached, World
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeVar
-
-    F_co = TypeVar("F_co", bound=Framework, covariant=True, default=Any)
-else:
-    from typing import TypeVar
-
-    F_co = TypeVar("F_co", bound=Framework, covariant=True)  # `default` needs Python 3.13
+F_co = TypeVar("F_co", bound=Framework, covariant=True, default=Any)
 
 DELIVERY_BOUND_S = 600
 """The most virtual time that `deliver` waits for a framework to handle a value."""

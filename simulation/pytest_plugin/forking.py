@@ -55,7 +55,7 @@ class ForkedProcess:
             self._connection.settimeout(timeout)
             try:
                 self._status = int(self._connection.recv(_MAX_STATUS_BYTES) or -SIGKILL)
-            except (TimeoutError, BlockingIOError):
+            except TimeoutError, BlockingIOError:
                 raise subprocess.TimeoutExpired(_START, timeout or 0) from None
             self._connection.close()
         return self._status

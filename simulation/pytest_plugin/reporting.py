@@ -150,7 +150,7 @@ class Failure:
         recordings.current = replay
         try:
             self._call_test()
-        except (pytest.skip.Exception, pytest.xfail.Exception):
+        except pytest.skip.Exception, pytest.xfail.Exception:
             return False
         except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 judged by what it says
             found = _of_simulation(error)

@@ -268,7 +268,7 @@ class Requests:
             if submission.scheduler or submission.kind not in ("batch", "service"):
                 raise InvalidInput("it has no job file")
             job = self._add_job(host, submission.spec, is_attached=False)
-        except (InvalidInput, msgspec.MsgspecError, TypeError):
+        except InvalidInput, msgspec.MsgspecError, TypeError:
             self._record.has_other_frameworks = True
             self._record.other_roles.update(message.info.roles)
             return
@@ -301,7 +301,7 @@ class Requests:
     def _note_cron_request(self, cron: CronJob, message: Instruct | Teardown) -> None:
         try:
             request = instructions.decode(message.data) if isinstance(message, Instruct) else instructions.Remove()
-        except (InvalidInput, msgspec.MsgspecError):
+        except InvalidInput, msgspec.MsgspecError:
             return  # the job's scheduler refuses it too
 
         ends_times = isinstance(request, instructions.Suspend | instructions.Remove)
@@ -379,7 +379,7 @@ class Requests:
                     self._add_request(job, operation, "cancel-task")
                 case _ if not isinstance(request, instructions.Show | instructions.Plan | instructions.History):
                     self._add_request(job, operation, request.verb())
-        except (InvalidInput, ValueError, msgspec.MsgspecError):
+        except InvalidInput, ValueError, msgspec.MsgspecError:
             return  # the job's scheduler refuses it too
 
     def _add_version(self, job: JobTrace, operation: _Operation, data: dict[str, Any]) -> None:

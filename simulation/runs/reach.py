@@ -1,7 +1,7 @@
 """Measures the line coverage of the simulator's random runs in the pure code, for `mesos-actor sim --reach`.
 
-Only lines inside functions count, since importing a module runs all the others. From Python 3.12 on, a line costs time
-only when it first runs. With Python 3.11, measuring makes a search several times slower.
+Only lines inside functions count, since importing a module runs all the others. A line costs time only when it first
+runs.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
-from types import CodeType, FrameType
-from typing import Any, NamedTuple
+from types import CodeType
+from typing import NamedTuple
 
 PACKAGE = Path(__file__).parents[2]
 """The directory of the package `mesos_actor`."""
@@ -29,37 +29,20 @@ Lines = dict[str, set[int]]
 @contextmanager
 def record_lines(reached: Lines) -> Iterator[None]:
     """Add the lines that run meanwhile to `reached`."""
-    if sys.version_info >= (3, 12):
 
-        def on_line(code: CodeType, number: int) -> object:
-            reached.setdefault(code.co_filename, set()).add(number)
-            return sys.monitoring.DISABLE
+    def on_line(code: CodeType, number: int) -> object:
+        reached.setdefault(code.co_filename, set()).add(number)
+        return sys.monitoring.DISABLE
 
-        sys.monitoring.use_tool_id(MONITORING_TOOL_ID, "mesos-actor")
-        sys.monitoring.register_callback(MONITORING_TOOL_ID, sys.monitoring.events.LINE, on_line)
-        sys.monitoring.set_events(MONITORING_TOOL_ID, sys.monitoring.events.LINE)
-        sys.monitoring.restart_events()
-        try:
-            yield
-        finally:
-            sys.monitoring.set_events(MONITORING_TOOL_ID, sys.monitoring.events.NO_EVENTS)
-            sys.monitoring.free_tool_id(MONITORING_TOOL_ID)
-    else:
-        folders = tuple(str(PACKAGE / folder) for folder in PURE_FOLDERS)
-
-        def on_event(frame: FrameType, _event: str, _argument: object) -> Any:
-            path = frame.f_code.co_filename
-            if not path.startswith(folders):
-                return None
-            reached.setdefault(path, set()).add(frame.f_lineno)
-            return on_event
-
-        previous = sys.gettrace()
-        sys.settrace(on_event)
-        try:
-            yield
-        finally:
-            sys.settrace(previous)
+    sys.monitoring.use_tool_id(MONITORING_TOOL_ID, "mesos-actor")
+    sys.monitoring.register_callback(MONITORING_TOOL_ID, sys.monitoring.events.LINE, on_line)
+    sys.monitoring.set_events(MONITORING_TOOL_ID, sys.monitoring.events.LINE)
+    sys.monitoring.restart_events()
+    try:
+        yield
+    finally:
+        sys.monitoring.set_events(MONITORING_TOOL_ID, sys.monitoring.events.NO_EVENTS)
+        sys.monitoring.free_tool_id(MONITORING_TOOL_ID)
 
 
 class FunctionReach(NamedTuple):

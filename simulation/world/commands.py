@@ -90,7 +90,7 @@ def run_of(launch: LaunchContainer) -> Run:
             continue
         try:
             run = _run_program(launch, words)
-        except (ValueError, IndexError, OverflowError):  # only a real shell could tell what these arguments mean
+        except ValueError, IndexError, OverflowError:  # only a real shell could tell what these arguments mean
             run = _run_program(launch, [])
 
         duration_us = None if run.duration_us is None else (whole.duration_us or 0) + run.duration_us

@@ -183,7 +183,7 @@ class Watch:
         for name, pid in pids_of(self.cluster).items():
             try:
                 resident_mib = memory_mib(pid, "Rss")
-            except (OSError, StopIteration):
+            except OSError, StopIteration:
                 if name not in self.ended:
                     print(f"    {name} HAS ENDED: {self.cluster.directory / name}.log", flush=True)
                 self.ended.add(name)

@@ -198,7 +198,7 @@ class WildFramework(Actor):
         )
         try:
             return rng.choices(made, (2, 1, 2, 1, 1))[0]()
-        except (InvalidInput, LocalError):  # there is nothing of that kind in this offer
+        except InvalidInput, LocalError:  # there is nothing of that kind in this offer
             return None
 
     def _new_tasks(self, offer: Offer, part: Resources) -> tuple[Task, ...]:

@@ -15,7 +15,7 @@ LIBRARIES = (
     *("apache-airflow", "dagster", "dbt-core", "docling", "gradio", "lightning", "mlflow"),
     *("prefect", "snakemake", "spacy", "tensorflow", "transformers", "vllm", "wandb"),
 )
-TARGET = ("--python-version=3.12", "--python-platform=x86_64-manylinux_2_39")
+TARGET = ("--python-version=3.15", "--python-platform=x86_64-manylinux_2_39")
 
 
 def resolve(requirements: list[str], *options: str) -> dict[str, str]:

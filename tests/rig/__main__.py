@@ -105,7 +105,7 @@ def run(layout: Layout, play: Play, options: argparse.Namespace) -> list[Claim]:
         premises = Premises(layout, network, Path(shared), mounts, options.seed)
         try:
             claims.extend(play(premises))
-        except (Exception, KeyboardInterrupt):  # noqa: BLE001 the claims so far and the logs help to explain it
+        except Exception, KeyboardInterrupt:  # noqa: BLE001 the claims so far and the logs help to explain it
             claims.append(Claim(holds=False, text=f"the run broke off: {traceback.format_exc()}"))
         premises.begin_evening()
         premises.is_over.set()

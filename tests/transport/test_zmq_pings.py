@@ -127,4 +127,4 @@ def test_both_sides_read_the_counters_of_their_real_connection(link: Link) -> No
     link.wait_for_frame()
 
     after = [transport._progress_of(transport._links[node]) for transport, node in ends]
-    assert all(map(TcpProgress.has_moved_since, after, before))
+    assert all(map(TcpProgress.has_moved_since, after, before, strict=True))

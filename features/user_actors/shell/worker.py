@@ -24,7 +24,7 @@ from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, Assignment,
 from mesos_actor.features.user_actors.shell.links import WorkerLinks
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.worker import ActorExecutor, Worker
-from mesos_actor.features.workers.shell.bootstrap import add_user_folders, missing_module_hint, problems
+from mesos_actor.features.workers.shell.bootstrap import add_user_folders, missing_module_hint, other_versions, problems
 from mesos_actor.features.workers.shell.namespace import explain
 from mesos_actor.features.workers.shell.output import OutputTail, notify, print_by_line
 from mesos_actor.features.workers.shell.program import entered
@@ -38,14 +38,19 @@ from mesos_actor.runtime.session import run_executor
 from mesos_actor.transport.lane import SharedLaneListener
 from mesos_actor.transport.routing.routes import Routes
 
+OLDEST_PYTHON = (3, 15)
+"""The oldest version on which this release can be installed."""
+
 
 def load(data: bytes, sandbox: Path) -> type[Actor]:
     """Return the class, whose pickle comes from a program that may run commands as this principal. Raises ConfigError
     for another version of Python, and whatever an import raises."""
-    if problems:
-        raise ConfigError(problems[0])
     code = msgspec.msgpack.decode(data, type=Code)
-    if code.python != sys.version_info[:2]:
+    # A stored actor outlives the Python that spawned it. A class that only names its module holds no byte code.
+    is_source = code.python < OLDEST_PYTHON and b"cloudpickle" not in code.pickles
+    if problems and not (is_source and other_versions):
+        raise ConfigError(problems[0])
+    if code.python != sys.version_info[:2] and not is_source:
         theirs, ours = (".".join(map(str, version)) for version in (code.python, sys.version_info[:2]))
         raise ConfigError(f"the actor was spawned by Python {theirs}, and this agent runs {ours}; spawn it with {ours}")
     directory = unpack_modules(sandbox)

@@ -12,7 +12,7 @@ from pathlib import Path
 PACKAGE = Path(__file__).parents[3]
 """The directory of the installed package `mesos_actor`."""
 VERSION = f"{sys.version_info[0]}.{sys.version_info[1]}"
-"""This interpreter's Python version, such as `3.11`."""
+"""This interpreter's Python version, such as `3.15`."""
 DESCRIPTION_FILE = "mesos-actor.json"
 """The file that marks an environment as complete. Whoever uses the environment has a shared lock on it."""
 

@@ -62,7 +62,7 @@ def resume(visit: Visit, answer: Message | None = None) -> None:
     """Run the visit until its next request or its end. Raises ActorFailed if the code of a command raises."""
     try:
         visit.send(answer).visit = visit
-    except (StopIteration, GaveUp):
+    except StopIteration, GaveUp:
         return
     except AssertionError:
         raise

@@ -28,7 +28,7 @@ def three(tmp_path: Path, cluster_keys: Path) -> Iterator[Masters]:
 def oom_score_adj(pid: int) -> str:
     try:
         return Path(f"/proc/{pid}/oom_score_adj").read_text().strip()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 

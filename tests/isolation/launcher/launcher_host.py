@@ -128,7 +128,7 @@ class Host:
             try:
                 self.links.append(Link(self.directory))
                 self.links[-1].greet()
-            except (OSError, KeyError):  # no socket, or it hung up
+            except OSError, KeyError:  # no socket, or it hung up
                 return False
             return True
 

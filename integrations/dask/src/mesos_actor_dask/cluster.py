@@ -223,7 +223,7 @@ def _json_values(options: Mapping[str, Any]) -> Mapping[str, Any]:
     for name, value in options.items():
         try:
             json.dumps(value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise InvalidInput(f"worker_options: {name}={value!r} cannot be sent; give a JSON value") from None
     return options
 

@@ -1,6 +1,6 @@
 """What `concurrent.futures` promises, asked of ProcessPoolExecutor and of ClusterExecutor alike.
 
-ProcessPoolExecutor says what is right. Where Python has it only since 3.14, it is asked there.
+ProcessPoolExecutor says what is right.
 """
 
 from __future__ import annotations
@@ -30,7 +30,6 @@ from tests.features.calls.shell.instant_cluster import InstantCluster, Served, e
 pytestmark = [pytest.mark.zmq, pytest.mark.slow]
 
 LIMIT_S = 30
-SINCE_3_14 = sys.version_info >= (3, 14)
 cloudpickle.register_pickle_by_value(sys.modules[__name__])  # no worker could import it
 
 
@@ -133,18 +132,14 @@ def test_map_gives_up_in_time_and_cancels_what_waits(pool: Executor, tmp_path: P
 
 
 def test_map_refuses_alike(pool: Executor) -> None:
-    wrong: list[dict[str, Any]] = [{"chunksize": 0}]
-    if SINCE_3_14 or not isinstance(pool, ProcessPoolExecutor):
-        wrong += [{"buffersize": 0}, {"buffersize": "2"}]
-    for options, kind in zip(wrong, (ValueError, ValueError, TypeError), strict=False):
+    wrong: list[dict[str, Any]] = [{"chunksize": 0}, {"buffersize": 0}, {"buffersize": "2"}]
+    for options, kind in zip(wrong, (ValueError, ValueError, TypeError), strict=True):
         with pytest.raises(kind):
             pool.map(double, [1], **options)
 
 
 @pytest.mark.parametrize("chunksize", [1, 3])
 def test_map_takes_no_more_than_its_buffer_ahead(pool: Executor, chunksize: int) -> None:
-    if isinstance(pool, ProcessPoolExecutor) and not SINCE_3_14:
-        pytest.skip("not applicable: Python has buffersize since 3.14")
     taken = 0
 
     def numbers() -> Iterator[int]:

@@ -133,7 +133,7 @@ def test_a_result_is_mapped_only_if_the_submitter_can_and_the_disk_has_space(
 
     for pieces, is_file in (([mapped], True), ([path.read_bytes()], False)):
         found, _ = opened(pieces)
-        assert all(map(numpy.array_equal, found, arrays))
+        assert all(map(numpy.array_equal, found, arrays, strict=True))
         assert all(array.flags.writeable and array.ctypes.data % 64 == 0 for array in found)
         shared = [numpy.shares_memory(array, numpy.frombuffer(mapped, "u1")) for array in found]
         assert shared == [is_asked and has_space and is_file] * 2

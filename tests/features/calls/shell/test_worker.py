@@ -424,7 +424,9 @@ def test_a_sweep_deletes_only_the_values_of_dead_workers(host: Host) -> None:
 def test_an_initializer_takes_large_values_and_handles(host: Host) -> None:
     files = [host.directory / "plain", host.directory / "put"]
     data = os.urandom(300_000)
-    parcel = pickled_initializer(lambda *given: list(map(Path.write_bytes, files, given)), (data, put(data[1:])))
+    parcel = pickled_initializer(
+        lambda *given: list(map(Path.write_bytes, files, given, strict=True)), (data, put(data[1:]))
+    )
     assert parcel is not None
 
     fetched_mib(host.start(initializer=parcel.manifest))

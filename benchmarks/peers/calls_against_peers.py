@@ -17,7 +17,6 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import venv
 from pathlib import Path
 from subprocess import PIPE, STDOUT
 
@@ -33,6 +32,8 @@ PINNED = {
     "dask": ("dask==2026.11.0", "distributed==2026.11.0", "numpy"),
     "hyperqueue": ("hyperqueue==0.27.0",),
 }
+OLDER_PYTHON = {"ray": "3.14"}
+"""The peers that have no build for our Python. uv finds the interpreter on the PATH, or downloads it."""
 NOTES = {
     OURS: "encrypted; command tasks are queued and synced to disk; calls run at most once, and are not synced",
     "member": "the same for an invited member of a team, whose workers are confined and run as `nobody`; needs root",
@@ -65,7 +66,8 @@ def interpreter(system: str, *, installs: bool = True) -> str:
         return str(python)
 
     if not python.exists():
-        venv.create(directory, with_pip=True)
+        base = OLDER_PYTHON.get(system, sys.executable)
+        subprocess.run([sys.executable, "-m", "uv", "venv", "-q", "--seed", f"--python={base}", directory], check=True)
     subprocess.run([python, "-m", "pip", "install", "-q", "--disable-pip-version-check", *PINNED[system]], check=True)
     return str(python)
 

@@ -10,9 +10,9 @@ case $venvs in
 esac
 
 export WEED=${WEED:-$venvs/seaweedfs/bin/weed}
+conda=$(command -v micromamba || command -v mamba || command -v conda) ||
+  missing "SeaweedFS and Flink's Python come from conda-forge: install micromamba"
 if [ ! -x "$WEED" ]; then
-  conda=$(command -v micromamba || command -v mamba || command -v conda) ||
-    missing "SeaweedFS comes from conda-forge: install micromamba, or set WEED to the path of your own weed"
   echo "setting up $venvs/seaweedfs ..." >&2
   "$conda" create --quiet --yes --prefix "$venvs/seaweedfs" --override-channels -c conda-forge seaweedfs=4.18 >&2
   WEED=$venvs/seaweedfs/bin/weed
@@ -28,13 +28,12 @@ fi
 bin=$("$root/scripts/release/try-integrations" --environment data)/bin
 export PATH=$bin:$PATH
 
-# Flink needs an older protobuf than mesos-actor, and so an environment of its own.
+# Flink needs an older Python and protobuf than mesos-actor, and so an environment of its own.
 export FLINK_VENV=$venvs/flink
 if [ ! -d "$FLINK_VENV" ]; then
   echo "setting up $FLINK_VENV ..." >&2
-  uv venv --quiet --python "$bin/python" "$FLINK_VENV"
+  "$conda" create --quiet --yes --prefix "$FLINK_VENV" --override-channels -c conda-forge python=3.12 >&2
 fi
-uv pip install --quiet --python "$FLINK_VENV" apache-flink==2.3.0 ||
-  missing "cannot install Flink for $("$FLINK_VENV/bin/python" -V); it supports Python up to 3.12"
+uv pip install --quiet --python "$FLINK_VENV/bin/python" apache-flink==2.3.0
 
 PYTHONPATH=$root exec python "$root/examples/data/main.py" "$@"

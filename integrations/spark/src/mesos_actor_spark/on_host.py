@@ -7,6 +7,7 @@ python on_host.py demand
 
 from __future__ import annotations
 
+import ctypes
 import importlib.metadata
 import json
 import os
@@ -140,7 +141,7 @@ def run_driver() -> NoReturn:
     }
 
     # A file in memory keeps the secret out of command lines and off the disk.
-    descriptor = os.memfd_create("spark.properties", flags=0)
+    descriptor = ctypes.CDLL(None).memfd_create(b"spark.properties", 0)  # conda's Python lacks os.memfd_create
     os.write(descriptor, "".join(f"{key}={value}\n" for key, value in properties.items()).encode())
     _execute("spark-submit", ["--properties-file", f"/dev/fd/{descriptor}", "--load-spark-defaults", *launch.arguments])
 

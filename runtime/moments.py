@@ -37,11 +37,23 @@ def parse_moment(text: str, now: datetime, day: Literal["next", "last", "today"]
     return moment
 
 
+def distance_ms(text: str, option: str) -> int:
+    """Return a duration that stands for a moment, by its distance from now. Raises InvalidInput.
+
+    It needs a unit, since 22.00, 2200 and 22 are also ways to write ten in the evening, and 2030 is a year.
+    """
+    if text.strip() == "0":
+        return 0
+    if re.fullmatch(r"[\d.,\s]+", text):
+        raise InvalidInput(f"{option}: {text!r} is ambiguous; write a time of day like 22:00, or add a unit, as in 30m")
+    return duration_ms(text, option)
+
+
 def unix_time_s(text: str, option: str) -> int:
     """Return the time that a date, the next such time of day, or a delay names. Raises InvalidInput."""
     now = datetime.now()
     if "-" not in text and ":" not in text:
-        return int(now.timestamp()) + duration_ms(text.removeprefix("in "), option) // 1_000
+        return int(now.timestamp()) + distance_ms(text.removeprefix("in "), option) // 1_000
 
     moment = parse_moment(text, now, "next")
     if moment is None:

@@ -7,7 +7,7 @@ import tomllib
 from typing import Any
 from unittest.mock import patch
 
-from mesos_actor.features.job_client.shell import configuration
+from mesos_actor.features.job_client.shell import configuration, env_files
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import batch_spec
@@ -74,7 +74,7 @@ def as_read(table: Any) -> Any:
     """The table after the command line has read its `env_file` and the sources of its templates."""
     if not isinstance(table, dict):
         return table
-    with patch.object(configuration, "_read", lambda *_: "A=1"):
+    with patch.object(env_files, "read_text", lambda *_: "A=1"):
         done = configuration.with_configuration(table)
     inner = (key for key in ("task", "init", "sidecar") if isinstance(done.get(key), list))
     return done | {key: list(map(as_read, done[key])) for key in inner}

@@ -20,12 +20,11 @@ from mesos_actor.apps.cli.output import Row, note, printable
 from mesos_actor.apps.terminal.style import PLAIN, Style, colour_of
 from mesos_actor.apps.terminal.table import INDENT
 from mesos_actor.features.jobs.shell.names import job_id
-from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
-from mesos_actor.runtime.moments import parse_moment
+from mesos_actor.runtime.moments import distance_ms, parse_moment
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.explanations import HostHolder
@@ -122,7 +121,7 @@ def _moment(option: str, text: str, now: datetime, after: datetime | None = None
         return moment
 
     try:
-        return datetime.fromtimestamp(now.timestamp() - duration_ms(text, option) / 1_000, now.tzinfo)
+        return datetime.fromtimestamp(now.timestamp() - distance_ms(text, option) / 1_000, now.tzinfo)
     except ValueError, OverflowError, InvalidInput:
         raise InvalidInput(f"{option}: {text!r} is not a time; write 10m, 03:05 or 2026-12-24T03:05") from None
 

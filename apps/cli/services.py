@@ -261,11 +261,12 @@ def import_file(
     """
     import tomli_w
 
-    from mesos_actor.features.job_client.shell.local_files import read_file
     from mesos_actor.features.jobs.marathon import import_marathon
+    from mesos_actor.runtime.user_text import read_argument
 
+    text = read_argument(file)
     try:
-        content, notes = import_marathon(json.loads(read_file(file)))
+        content, notes = import_marathon(json.loads(text))
     except (ValueError, RecursionError, OverflowError, InvalidInput) as error:
         raise InvalidInput(f"{file}: {error}") from None
     print(tomli_w.dumps(content), end="", flush=True)

@@ -14,8 +14,10 @@ from pathlib import Path
 import msgspec
 
 from mesos_actor.isolation.images.errors import ImageError, from_os_error
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.validation.image_reference import DEFAULT_REGISTRY, parse_image_reference
+from mesos_actor.runtime.user_text import decode_text
 
 
 class Login(msgspec.Struct, frozen=True):
@@ -56,7 +58,7 @@ class _DockerConfig(msgspec.Struct, frozen=True):
     auths: dict[str, _Auth] = {}
 
 
-def parse_logins(config_json: bytes, what: str, secret: str = "") -> dict[str, Login]:
+def parse_logins(config_json: str, what: str, secret: str = "") -> dict[str, Login]:
     """Return the logins in Docker's `config.json`, by HOST or HOST/NAMESPACE. Raises ImageError."""
     try:
         auths = msgspec.json.decode(config_json, type=_DockerConfig).auths
@@ -81,9 +83,11 @@ def read_logins(auth_file: Path) -> dict[str, Login]:
     """Return the agent's logins. Raises ImageError."""
     what = f"the agent's --registry-auth {auth_file}"
     try:
-        return parse_logins(auth_file.read_bytes(), what)
+        return parse_logins(decode_text(auth_file.read_bytes(), what), what)
     except OSError as error:
         raise from_os_error(what, error) from None
+    except InvalidInput as error:
+        raise ImageError(str(error)) from None
 
 
 def login_of(launch: LaunchContainer, auth_file: Path | None) -> Login | None:
@@ -97,12 +101,15 @@ def login_of(launch: LaunchContainer, auth_file: Path | None) -> Login | None:
     what = f"pull_secret: the secret {name!r}"
     if launch.pull_secret is None:
         raise ImageError(f"{what} did not come with the launch; launch again")
-    data = launch.pull_secret.data
-    if data.lstrip().startswith(b"{"):
-        if login := _most_specific(parse_logins(data, what, name), place):
+    try:
+        text = decode_text(launch.pull_secret.data, what)
+    except InvalidInput:
+        raise ImageError(f"{what} is not UTF-8 text; set it again") from None
+    if text.lstrip().startswith("{"):
+        if login := _most_specific(parse_logins(text, what, name), place):
             return login
         raise ImageError(f"{what} has no login for {reference.registry} in 'auths'; set it to USER:PASSWORD")
-    user, colon, password = data.decode(errors="replace").rstrip("\r\n").partition(":")
+    user, colon, password = text.rstrip("\n").partition(":")
     if not (user and colon):
         raise ImageError(f"{what} is neither USER:PASSWORD nor Docker's config.json; set it again")
     return Login(user, password, name)

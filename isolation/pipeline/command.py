@@ -23,11 +23,12 @@ from mesos_actor.isolation.host_paths.rights import Reader
 from mesos_actor.isolation.launcher.program import UMASK
 from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH
 from mesos_actor.protocol import environment, passed_variables
-from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit
 from mesos_actor.protocol.validation.rlimits import rlimits_error
 from mesos_actor.runtime.own_python import add_library_path
+from mesos_actor.runtime.user_text import decode_text
 
 INHERITED = ("PATH", "HOME", "LANG")
 """The environment variables that a task without an image inherits from the agent, besides its library path. Others may
@@ -178,14 +179,15 @@ def _passed_on(launch: LaunchContainer) -> dict[str, str]:
 
 
 def secret_variables(launch: LaunchContainer) -> dict[str, str]:
-    """The variables that hold secrets, without the newline that `echo` and editors add. Raises CommandError for a
-    secret that is not text."""
-    values = {secret.name: secret.data.removesuffix(b"\n") for secret in launch.secrets}
+    """The variables that hold secrets, without the byte order mark and the newline that `echo` and editors add. Raises
+    CommandError for a secret that is not text."""
+    values = {secret.name: secret.data for secret in launch.secrets}
+    uses = [use for use in launch.command.secret_uses if use.variable]
     try:
-        return {use.variable: values[use.name].decode() for use in launch.command.secret_uses if use.variable}
+        return {use.variable: decode_text(values[use.name], use.name).removesuffix("\n") for use in uses}
     except KeyError as error:
         raise CommandError(f"secrets: the launch has no value for {error}") from None
-    except UnicodeDecodeError:
+    except InvalidInput:
         raise CommandError("secrets: a variable can only hold UTF-8 text; use a file") from None
 
 

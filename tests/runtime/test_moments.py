@@ -8,6 +8,7 @@ from typing import Literal
 
 import pytest
 
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.moments import parse_moment, unix_time_s
 
 NOON = datetime(2030, 6, 15, 12, tzinfo=UTC)
@@ -41,3 +42,15 @@ def test_a_delay_may_be_written_as_the_help_has_it(text: str) -> None:
     before_s = int(time.time())
 
     assert before_s <= unix_time_s(text, "--start-at") - 7_200 <= time.time()
+
+
+@pytest.mark.parametrize("text", ["22.00", "22,00", "2200", "22", "in 5", "0.30", "1896127200"])
+def test_a_bare_number_is_no_delay(text: str) -> None:
+    with pytest.raises(InvalidInput, match=r"--start-at: .* is ambiguous; write a time of day like 22:00"):
+        unix_time_s(text, "--start-at")
+
+
+def test_zero_is_now() -> None:
+    before_s = int(time.time())
+
+    assert before_s <= unix_time_s("0", "--start-at") <= time.time()

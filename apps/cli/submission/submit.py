@@ -24,7 +24,6 @@ from mesos_actor.apps.cli.submission.task_options import (
     without_spec_location,
 )
 from mesos_actor.features.job_client.shell import advice
-from mesos_actor.features.job_client.shell import local_files as spec_files
 from mesos_actor.features.job_client.shell.batches import (
     Conditions,
     Draft,
@@ -54,20 +53,20 @@ def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, wor
 
 def _draft_of_file(cluster: Connection, line: Context, given: GivenOptions, name: str, *, is_rerun: bool) -> Draft:
     """Read a job file. Standard input may hold a list of commands instead."""
-    raw = b""
+    from mesos_actor.runtime.user_text import name_of, read_argument
+
+    if name != FROM_INPUT:
+        refuse_task_options(line, given, is_rerun=is_rerun)
+    text = read_argument(name)
+    advice.refuse_directives(name_of(name), text.encode())
     if name == FROM_INPUT:
-        raw = spec_files.read_file(Path(name))
-        advice.refuse_directives("standard input", raw)
-        if not is_spec(raw):
-            return _draft_of_options(partial(given, each=True), [ITEMS, *command_lines(raw)])
+        if not is_spec(text):
+            return _draft_of_options(partial(given, each=True), [ITEMS, *command_lines(text)])
+        refuse_task_options(line, given, is_rerun=is_rerun)
 
     from mesos_actor.features.job_client.shell.job_file import JobFile
 
-    refuse_task_options(line, given, is_rerun=is_rerun)
-    path = Path(name)
-    raw = raw or spec_files.read_file(path)
-    advice.refuse_directives(str(path), raw)
-    return draft_of_source(cluster, JobFile(path, raw), given.keywords["role"], is_rerun=is_rerun)
+    return draft_of_source(cluster, JobFile(Path(name), text), given.keywords["role"], is_rerun=is_rerun)
 
 
 @with_task_options

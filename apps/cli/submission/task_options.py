@@ -1,12 +1,10 @@
 """The task options and items of `run` and `submit`, which describe a batch on the command line instead of in a file."""
 
 # Annotations are not postponed here: evaluating those of sixty options from their text would delay each command.
-import os
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from inspect import Parameter
-from pathlib import Path
 from typing import Annotated, Any
 
 from typer import BadParameter, Context, Option
@@ -43,28 +41,28 @@ def split_items(words: Sequence[str]) -> tuple[Sequence[str], list[str] | None]:
     return words[:place], items
 
 
-def is_spec(raw: bytes) -> bool:
+def is_spec(text: str) -> bool:
     """Guess from the first significant line whether a text is meant as TOML or JSON, even if it is malformed."""
-    lines = (line.strip() for line in os.fsdecode(raw).splitlines())
+    lines = (line.strip() for line in text.split("\n"))
     first = next((line for line in lines if line and not line.startswith("#")), "")
     return _SETTING.match(first) is not None
 
 
-def item_lines(raw: bytes) -> list[str]:
+def item_lines(text: str) -> list[str]:
     """The lines that are not blank."""
-    return [line for line in _lines(raw) if line.strip()]
+    return [line for line in text.split("\n") if line.strip()]
 
 
-def command_lines(raw: bytes) -> list[str]:
+def command_lines(text: str) -> list[str]:
     """Return one command per line, skipping comments and blank lines. A trailing backslash continues a line. Raises
     InvalidInput for a script, whose lines cannot run separately."""
-    if raw.startswith(b"#!"):
+    if text.startswith("#!"):
         raise InvalidInput(
             'the list of commands begins with #!, as a script does; run that as one command: --shell -- "$(cat FILE)"'
         )
     commands: list[str] = []
     before = ""
-    for line in _lines(raw):
+    for line in text.split("\n"):
         if not before and (not line.strip() or line.lstrip().startswith("#")):
             continue
         before += line
@@ -74,10 +72,6 @@ def command_lines(raw: bytes) -> list[str]:
             commands.append(before)
             before = ""
     return [*commands, before] if before.strip() else commands
-
-
-def _lines(raw: bytes) -> list[str]:
-    return os.fsdecode(raw).replace("\r\n", "\n").split("\n")
 
 
 FROM_INPUT = "-"
@@ -567,10 +561,10 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from mesos_actor.features.job_client.shell.local_files import read_file
+        from mesos_actor.runtime.user_text import read_argument
 
-        raw = read_file(Path(FROM_INPUT))
-        items = item_lines(raw) if command else command_lines(raw)
+        text = read_argument(FROM_INPUT)
+        items = item_lines(text) if command else command_lines(text)
     if not items:
         raise InvalidInput(f"nothing to run: there is no word after {ITEMS}, and no line on standard input")
     return command, items

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from mesos_actor.features.job_client.shell import advice
 from mesos_actor.features.job_client.shell.file_kinds import FileKind, kind_of_file
 from mesos_actor.features.job_client.shell.job_file import JobFile
-from mesos_actor.features.job_client.shell.local_files import read_file
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.hosts import ApplyPool, Pool
 from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.user_text import name_of, read_argument
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import Applied
@@ -50,9 +50,9 @@ UNSUPPORTED_OPTIONS = (
 
 def read_source(path: Path) -> JobFile:
     """Read a file of any kind; `-` is standard input. Raises InvalidInput."""
-    raw = read_file(path)
-    advice.refuse_directives("standard input" if str(path) == "-" else str(path), raw)
-    return JobFile(path, raw)
+    text = read_argument(path)
+    advice.refuse_directives(name_of(path), text.encode())
+    return JobFile(path, text)
 
 
 def apply_file(

@@ -5,15 +5,11 @@ These checks run where a job is written. A job that the cluster has already keep
 
 from __future__ import annotations
 
-import io
 import re
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
-from mesos_actor.features.jobs.specs.fields import check_text
+from mesos_actor.features.job_client.shell.env_files import read_env_files, read_short_text
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.bounds import MAX_TEXT_CHARS
 from mesos_actor.protocol.variables import ADVICE, VARIABLE
 
 _UNKNOWN = re.compile(r"\{\{ *(?:(?:port|host|service|copy)\b[^{}]{0,300}|[A-Za-z_][\w.-]*+ *)\}\}")
@@ -30,7 +26,7 @@ def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
     has_valid_env = isinstance(done.get("env", {}), dict)
     if has_valid_env and isinstance(paths, list) and all(isinstance(path, str) for path in paths):
         del done["env_file"]
-        done["env"] = dict(pair for path in paths for pair in _variables_in(path)) | done.get("env", {})
+        done["env"] = read_env_files(paths) | done.get("env", {})
     if isinstance(templates := done.get("template"), list):
         done["template"] = [_template(template, f"template[{number}]") for number, template in enumerate(templates)]
     _check_variables(done, "")
@@ -38,31 +34,6 @@ def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
         if isinstance(done.get(key), dict):
             _check_variables(done[key], f"{key}.")
     return done
-
-
-def _read(path: str, where: str) -> str:
-    check_text(path, where)
-    try:
-        with Path(path).open(encoding="utf-8-sig") as file:
-            text = file.read(MAX_TEXT_CHARS + 1)
-    except OSError as error:
-        raise InvalidInput(f"{where}: {path!r}: {error.strerror}; name a file of this host") from None
-    except UnicodeDecodeError:
-        raise InvalidInput(f"{where}: {path!r} is not text; save it as UTF-8") from None
-    if len(text) > MAX_TEXT_CHARS:
-        raise InvalidInput(f"{where}: {path!r} has more than {MAX_TEXT_CHARS} characters; split it")
-    return text
-
-
-def _variables_in(path: str) -> Iterator[tuple[str, str]]:
-    from dotenv.parser import parse_stream
-
-    for line in parse_stream(io.StringIO(_read(path, "env_file"))):
-        if line.key is not None and line.value is not None:
-            yield line.key, line.value
-        elif line.error or line.key is not None:
-            number = line.original.line + len(re.findall(r"\n", re.split(r"\S", line.original.string)[0]))
-            raise InvalidInput(f"env_file: {path}:{number}: write NAME=value, and close each quote")
 
 
 def _template(table: Any, where: str) -> Any:
@@ -75,7 +46,7 @@ def _template(table: Any, where: str) -> Any:
     key = "text"
     if isinstance(path := table.get("source"), str) and key not in table:
         key = "source"
-        table = {**table, "source": "", "text": _read(path, f"{where}.source")}
+        table = {**table, "source": "", "text": read_short_text(path, f"{where}.source")}
     if isinstance(text := table.get("text"), str):
         try:
             unknown = meta.find_undeclared_variables(environment().parse(text)) - set(NAMES)

@@ -143,7 +143,7 @@ class Jobs:
             MesosActorError: A service has not come up, or the change of teams needs `force`.
         """
         if isinstance(definition, Mapping):
-            source = JobFile(Path("<definition>"), json.dumps(as_parsed(definition)).encode())
+            source = JobFile(Path("<definition>"), json.dumps(as_parsed(definition)))
         else:
             source = read_source(Path(definition))
 

@@ -15,26 +15,26 @@ from operator import getitem
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.features.job_client.shell.local_files import read_file, with_local_files
+from mesos_actor.features.job_client.shell.local_files import with_local_files
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import shown
+from mesos_actor.runtime.user_text import name_of, read_argument
 
 
 class JobFile:
-    """A parsed TOML or JSON job file, which can locate errors by line. `raw` is the content of `path` if that was read
+    """A parsed TOML or JSON job file, which can locate errors by line. `text` is the content of `path` if that was read
     already; `-` is standard input. Raises InvalidInput if the file cannot be parsed.
     """
 
-    def __init__(self, path: Path, raw: bytes = b"") -> None:
+    def __init__(self, path: Path, text: str | None = None) -> None:
         self.path = path
         #: What messages call the file.
-        self.name = "standard input" if str(path) == "-" else str(path)
-        raw = raw or read_file(path)
-        self._text = raw.decode(errors="replace")
+        self.name = name_of(path)
+        self._text = read_argument(path) if text is None else text
         is_json = path.suffix == ".json" or self._text.lstrip().startswith("{")
         self._parse: Callable[[str], Any] = json.loads if is_json else tomllib.loads
         try:
-            self.written = self._parse(raw.decode())
+            self.written = self._parse(self._text)
             if is_json and "\\u" in self._text:  # only JSON's escapes can stand for half a character
                 json.dumps(self.written, ensure_ascii=False).encode()
         except (RecursionError, ValueError) as error:
@@ -45,9 +45,6 @@ class JobFile:
 
     def _unreadable(self, error: Exception, suffix: str) -> str:
         lines = self._text.split("\n")
-        if isinstance(error, UnicodeDecodeError):
-            number = error.object.count(b"\n", 0, error.start) + 1
-            return f"{self.name}:{number}: cannot be read as TOML or JSON; save it as UTF-8 text"
         if isinstance(error, UnicodeEncodeError):
             escape = f"\\u{ord(error.object[error.start]):04x}"
             number = self._text.count("\n", 0, self._text.lower().find(escape)) + 1

@@ -9,7 +9,6 @@ for many tasks. The project's **own packages** are in the workdir, and each task
 
 from __future__ import annotations
 
-import codecs
 import contextlib
 import fcntl
 import os
@@ -22,6 +21,7 @@ from typing import NamedTuple
 
 from mesos_actor.features.job_client.shell.mirrors import find_mirror, hide_passwords
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.user_text import MAX_FILE_BYTES, read_text
 
 PYLOCK = "# pylock.toml\n"
 """The first line that marks a text of requirements as a pylock.toml."""
@@ -95,6 +95,8 @@ def requirements_of(packages: Sequence[str], workdir: Path | None = None) -> Req
     except (OSError, ValueError) as error:
         choices = "a list such as ['numpy'], a requirements file, uv.lock, pyproject.toml, pylock.toml or 'same'"
         raise InvalidInput(f"packages: {error}; give {choices}") from None
+    except InvalidInput as error:
+        raise InvalidInput(f"packages: {error}") from None
     own_packages += [os.path.relpath(folder, workdir.resolve()) if workdir else folder for folder in found.own_packages]
     return found._replace(python=python or found.python, own_packages=tuple(own_packages))
 
@@ -108,9 +110,9 @@ def _read_lines(lines: list[str], selection: list[str]) -> Requirements:
     if selection:
         raise ValueError(f"{selection[0]} needs one uv.lock or pyproject.toml, and no other packages")
     if path and path.suffix in (".lock", ".toml"):
-        return _read_pylock(path.read_text(), path)
-    if path and is_bundle(path):
-        return Requirements(path.read_text(encoding="utf-8"))
+        return _read_pylock(read_text(path), path)
+    if path and _NEXT_FILE in (text := read_text(path)):  # a bundle, as the one that travels with a job
+        return Requirements(text)
     return Requirements(bundle_requirements(["\n".join(_installed()) if line == "same" else line for line in lines]))
 
 
@@ -138,7 +140,7 @@ def _export_project(path: Path, selection: list[str]) -> str:
         command = [sys.executable, "-P", "-m", "uv", "export", "--format=pylock.toml", *selection, *options]
         return subprocess.run(command, cwd=path.parent, env=env, text=True, capture_output=True, check=False)
 
-    with path.open(encoding="utf-8") as file:
+    with path.open("rb") as file:
         # Another submission must not take the passing uv.lock for the user's. NFS refuses to lock a file that is read.
         with contextlib.suppress(OSError):
             fcntl.flock(file, fcntl.LOCK_EX)
@@ -146,7 +148,7 @@ def _export_project(path: Path, selection: list[str]) -> str:
         if "Unable to find lockfile" in done.stderr:
             # uv writes a lock at the workspace's root. If that stayed, it would hide later edits of pyproject.toml.
             absent = [folder / "uv.lock" for folder in path.resolve().parents if not (folder / "uv.lock").exists()]
-            mirror = find_mirror(file.read())
+            mirror = find_mirror(read_text(path))
             try:
                 done = export(*mirror.options, env=mirror.env)
             finally:
@@ -162,7 +164,7 @@ def _pinned_python(path: Path) -> str:
     for folder in path.resolve().parents:
         pin = folder / ".python-version"
         if pin.exists() and (folder / "pyproject.toml").exists():
-            version = re.search(r"(?m)^(c?python|pypy)?[-@<>=~]*\d[^\s/]*", pin.read_text())
+            version = re.search(r"(?m)^(c?python|pypy)?[-@<>=~]*\d[^\s/]*", read_text(pin))
             return version[0] if version else ""
         if (folder / "uv.lock").exists():
             break
@@ -214,15 +216,10 @@ def split_off_pypi(pylock: str) -> tuple[str, str]:
 
 
 def bundle_requirements(lines: list[str]) -> str:
-    """Return the bundle of these lines and the files that they name. Raises OSError, ValueError."""
+    """Return the bundle of these lines and the files that they name. Raises InvalidInput, ValueError."""
     texts: list[str] = []
     _add_file(texts, "\n".join(lines), Path.cwd())
     return _NEXT_FILE.join(texts)
-
-
-def is_bundle(path: Path) -> bool:
-    """Whether the file holds a bundle of several files, as the one that travels with a job does. Raises OSError."""
-    return _NEXT_FILE.encode() in path.read_bytes()
 
 
 def unpack_requirements(bundle: str, directory: Path) -> str:
@@ -239,8 +236,11 @@ def _file_name(number: int) -> str:
 def _add_file(texts: list[str], text: str, directory: Path) -> str:
     """Add a file of `directory` to `texts`, followed by those that it includes. Returns its name in the bundle."""
     number = len(texts)
-    texts.append("")
-    lines = [line.strip() for line in re.sub(r"\\\r?\n(?=\s*--hash)", " ", text).splitlines()]
+    texts.append(text)
+    if sum(map(len, texts)) > MAX_FILE_BYTES:
+        raise ValueError(f"the requirements files together have more than {MAX_FILE_BYTES:,} characters")
+
+    lines = [line.strip() for line in re.sub(r"\\\n(?=\s*--hash)", " ", text).splitlines()]
     texts[number] = "\n".join(_make_portable(texts, line, directory) for line in lines if not OURS.match(line))
     return _file_name(number)
 
@@ -260,6 +260,4 @@ def _make_portable(texts: list[str], line: str, directory: Path) -> str:
     if len(texts) >= MAX_FILES:
         raise ValueError(f"{path} includes itself, or there are more than {MAX_FILES} files")
 
-    data = path.read_bytes()
-    encoding = "utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig"  # PowerShell writes both
-    return f"{local['option']} {_add_file(texts, data.decode(encoding), path.parent)}"
+    return f"{local['option']} {_add_file(texts, read_text(path), path.parent)}"

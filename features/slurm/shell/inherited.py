@@ -12,6 +12,7 @@ from mesos_actor.features.slurm.options import BadOption, Options
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.features.slurm.shell.nodes.limits import read_limits
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.user_text import read_text
 
 
 def working_directory(options: Options) -> str:
@@ -20,15 +21,14 @@ def working_directory(options: Options) -> str:
 
 
 def read_node_files(options: Options) -> Options:
-    """Return the options with the names of nodes in place of files that list them. Raises BadOption, OSError."""
+    """Return the options with the names of nodes in place of files that list them. Raises InvalidInput."""
     paths = {name: options[name] for name in ("nodelist", "exclude") if "/" in options.get(name, "")}
     options = dict(options)
     if "nodefile" in options:
         paths["nodelist"] = options.pop("nodefile")
 
     for name, path in paths.items():
-        with open(path, "rb") as file:
-            nodes = re.sub("#.*", "", os.fsdecode(file.read())).split()
+        nodes = re.sub("#.*", "", read_text(path)).split()
         if not nodes and name == "nodelist":
             raise BadOption(f"{path} names no node; write one on each line")
         options[name] = ",".join(dict.fromkeys(nodes))

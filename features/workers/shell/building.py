@@ -21,6 +21,8 @@ from importlib.metadata import version
 from importlib.util import find_spec
 from pathlib import Path
 
+import webencodings
+
 from mesos_actor.actors.executor import Executor
 from mesos_actor.features.job_client.shell.mirrors import Mirror, find_mirror, hide_passwords
 from mesos_actor.features.job_client.shell.requirements import PYLOCK, names_file, split_off_pypi, unpack_requirements
@@ -296,7 +298,9 @@ def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]
         sources = re.findall(r"(?m)^-(?![rc]|-require|-constraint).*", text)
         (scratch / "ours.txt").write_text("\n".join([*sources, *(f"{name}=={version(name)}" for name in missing)]))
         install("ours.txt", f"--target={ours}")
-    (ours / PACKAGE.name).symlink_to(PACKAGE)
+    # These fit every version of Python. A client in the task reads job files and requirements with webencodings.
+    for package in (PACKAGE, Path(webencodings.__file__).parent):
+        (ours / package.name).symlink_to(package)
     # Each interpreter locks its environment, since it may outlive the process that holds it for the task.
     lock = f"import fcntl, os; fcntl.flock(os.open({str(directory / DESCRIPTION_FILE)!a}, os.O_RDONLY), fcntl.LOCK_SH)"
     own = f"import os, site; {OWN_PACKAGES!r} in os.environ and site.addsitedir(os.environ[{OWN_PACKAGES!r}])"

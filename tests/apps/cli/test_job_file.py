@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
-from mesos_actor.features.job_client.shell import local_files as spec_files
 from mesos_actor.features.job_client.shell.job_file import JobFile
 from mesos_actor.features.jobs.specs.conversion import noun
 from mesos_actor.protocol.errors import InvalidInput
@@ -45,7 +44,7 @@ def test_standard_input(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("content", "words"),
     [
-        (b"\xff\xfe", "cannot be read as TOML or JSON"),
+        (b"\xe9", "bad:1: is not UTF-8 text"),
         (b"{", "cannot be read"),
         (b"a = [", "cannot be read"),
         (b"#!/bin/sh\nls\n", "mesos-actor submit -- /ITS/PATH"),
@@ -56,21 +55,6 @@ def test_a_file_that_is_neither_toml_nor_json_is_refused(tmp_path: Path, content
 
     with pytest.raises(InvalidInput, match=words):
         JobFile(tmp_path / "bad")
-
-
-def test_a_file_that_is_too_large(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(spec_files, "MAX_SPEC_BYTES", 10)
-    (tmp_path / "large.toml").write_text("a = 123456789")
-
-    with pytest.raises(InvalidInput, match="larger than 10 bytes"):
-        JobFile(tmp_path / "large.toml")
-
-
-def test_an_endless_file_is_read_only_up_to_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(spec_files, "MAX_SPEC_BYTES", 10)
-
-    with pytest.raises(InvalidInput, match="/dev/zero: larger than 10 bytes"):
-        JobFile(Path("/dev/zero"))
 
 
 def test_a_file_nested_too_deep_is_refused(tmp_path: Path) -> None:
@@ -204,4 +188,4 @@ def test_each_command_names_the_errors_location(
 @pytest.mark.parametrize("entry", ['"name": "\\ud800"', '"\\uDC80": 1', '"command": ["a\\udfff"]'])
 def test_half_a_character_is_refused_with_its_line(entry: str) -> None:
     with pytest.raises(InvalidInput, match=r"job\.json:2: \\ud... is only half of a character"):
-        JobFile(Path("job.json"), f'{{"shell": "\\ud83d\\ude00",\n{entry}}}'.encode())
+        JobFile(Path("job.json"), f'{{"shell": "\\ud83d\\ude00",\n{entry}}}')

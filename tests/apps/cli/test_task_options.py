@@ -50,23 +50,23 @@ from tests.features.jobs.batch.batch_states import offer
     ],
 )
 def test_a_list_of_commands_is_told_from_a_spec_by_its_first_line(text: str, expected: bool) -> None:
-    assert is_spec(text.encode()) is expected
+    assert is_spec(text) is expected
 
 
 def test_commands_are_lines_without_comments_and_blank_ones() -> None:
-    raw = b"# first\n\necho 'a  b' # x\r\n   \n  # more\n sleep 1 \\\n  && echo \\\\\ntrue"
+    text = "# first\n\necho 'a  b' # x\n   \n  # more\n sleep 1 \\\n  && echo \\\\\ntrue"
 
-    assert command_lines(raw) == ["echo 'a  b' # x", r" sleep 1   && echo \\", "true"]
-    assert command_lines(b"echo a \\\n") == ["echo a "]
+    assert command_lines(text) == ["echo 'a  b' # x", r" sleep 1   && echo \\", "true"]
+    assert command_lines("echo a \\\n") == ["echo a "]
 
 
 def test_items_are_taken_as_they_are() -> None:
-    assert item_lines(b"#1.txt\n a \\\n\n\xff") == ["#1.txt", " a \\", "\udcff"]
+    assert item_lines("#1.txt\n a \\\n\n\f.") == ["#1.txt", " a \\", "\f."]
 
 
 def test_a_script_is_no_list_of_commands() -> None:
     with pytest.raises(InvalidInput, match="run that as one command"):
-        command_lines(b"#!/bin/sh\ncd x\nrm *\n")
+        command_lines("#!/bin/sh\ncd x\nrm *\n")
 
 
 def test_items_come_after_one_separator() -> None:

@@ -237,7 +237,7 @@ WRONG = [
     (["start", "--as", "leader"], "--as: 'leader' is not a choice"),
     (["start", "--as", "agent"], "'agent' has no master to join"),
     (["start", "--log-level", "loud"], "--log-level: 'loud' is not a choice"),
-    (["start", "--config", "/no/such.toml"], "cannot read /no/such.toml"),
+    (["start", "--config", "/no/such.toml"], "/no/such.toml: No such file"),
     (["start", "--advertise", "a b"], "--advertise"),
 ]
 
@@ -274,7 +274,7 @@ def test_a_config_file_that_cannot_be_read_is_named(cli, tmp_path: Path) -> None
     broken, unknown, binary = (tmp_path / name for name in ("broken.toml", "unknown.toml", "binary.toml"))
     broken.write_text("port = [")
     unknown.write_text("prot = 1")
-    binary.write_bytes(b"\xff\xfe")
+    binary.write_bytes(b"\xff")
 
     wrong(cli("start", "--config", str(broken)), f"{broken} is not TOML")
     wrong(cli("start", "--config", str(unknown)), "'prot' is not a setting; did you mean 'port'?")

@@ -21,6 +21,7 @@ from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.runtime.config_values import master_addresses, parse_masters
+from tests.saved_text import SAVED_FORMS
 
 
 def load(
@@ -329,7 +330,7 @@ def test_resources_and_attributes_may_lie_in_files(tmp_path: Path) -> None:
         ({"resources": "file://relative"}, "is not an absolute path; write file:///path/to/file"),
         (
             {"resources": "file:///does/not/exist"},
-            "--resources: cannot read /does/not/exist: No such file",
+            "--resources: /does/not/exist: No such file",
         ),
         ({"attributes": "rack"}, "--attributes: attributes: 'rack' has no value"),
         ({"attributes": 5}, "--attributes: 5 is not a text; put it in quotes"),
@@ -406,7 +407,7 @@ def test_a_bad_variable_is_refused_by_its_name(environ: dict[str, str], words: s
         (b"port = 1.5", "port in "),
         (b"masters = [1]", "is not a text"),
         (b"x = " + b"[" * 100_000, "is not TOML"),
-        (b"#" * ((1 << 20) + 1), "is larger than 1048576 bytes"),
+        (b"#" * ((1 << 20) + 1), "is larger than 1,048,576 bytes"),
     ],
 )
 def test_a_bad_file_is_refused_by_its_name(content: bytes, words: str, file: Path) -> None:
@@ -421,7 +422,7 @@ def test_a_bad_file_is_refused_by_its_name(content: bytes, words: str, file: Pat
 
 def test_a_file_that_cannot_be_read_is_an_error(tmp_path: Path) -> None:
     for path, reason in ((tmp_path / "absent", "No such file"), (tmp_path, "Is a directory")):
-        with pytest.raises(ConfigError, match=f"config: cannot read {path}: {reason}"):
+        with pytest.raises(ConfigError, match=f"config: {path}: {reason}"):
             load({"config": str(path)})
 
 
@@ -644,3 +645,13 @@ def test_libraries_that_are_too_old_for_unauthenticated_clients_are_named(
     monkeypatch.setattr("importlib.metadata.version", {"aiohttp": aiohttp, "protobuf": protobuf}.get)
 
     assert [text.split()[0] for text in load_config({"http": http}, {}).library_warnings()] == named
+
+
+@pytest.mark.parametrize("form", SAVED_FORMS)
+def test_settings_mean_the_same_however_they_were_saved(file: Path, form: str) -> None:
+    file.write_bytes(SAVED_FORMS[form]('port = 6000\nhostname = "a"\n'))
+
+    config = load(file=file)
+
+    assert config.port == 6000
+    assert config.hostname == "a"

@@ -33,7 +33,7 @@ def read(**fields: Any) -> ServiceSpec:
         ({"env": {"A": "{{ service.db.typo }}"}}, "is unknown"),
         ({"env": {"A": "{{ service.web.host }}"}}, "whenever its own instances change"),
         ({"env": {"A": ""}, "secret_env": {"A": "a"}}, "is in `env` too"),
-        ({"env_file": "/missing"}, "env_file: '/missing': No such file"),
+        ({"env_file": "/missing"}, "env_file: /missing: No such file"),
         ({"template": [{"path": "a", "text": "{{ typo }}"}]}, "'typo' is unknown"),
         ({"template": [{"path": "a", "text": "\n{% for %}"}]}, "line 2 of the template"),
         ({"template": [{"path": "../a", "text": "a"}]}, "cannot be a file in the sandbox"),

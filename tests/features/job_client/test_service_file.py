@@ -18,7 +18,7 @@ def table(name: str, *lines: str) -> str:
 
 
 def names(text: str) -> list[str]:
-    return [one.spec.name for one in read_services(JobFile(Path("app.toml"), text.encode()))]
+    return [one.spec.name for one in read_services(JobFile(Path("app.toml"), text))]
 
 
 def test_services_come_behind_those_that_they_wait_for() -> None:

@@ -18,7 +18,7 @@ from tests.structure.sources import ROOT
 
 
 def read(text: str) -> Teams:
-    source = JobFile(Path("teams.toml"), text.encode())
+    source = JobFile(Path("teams.toml"), text)
     with source.located():
         return read_teams(source.written)
 

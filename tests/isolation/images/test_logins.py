@@ -14,6 +14,7 @@ from mesos_actor.isolation.images.logins import Login, login_of
 from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.values import Command, ContainerSpec
 from tests.isolation.benches import launch
+from tests.saved_text import SAVED_FORMS
 
 AUTHS = {
     "https://index.docker.io/v1/": {"auth": base64.b64encode(b"hub:se:cret").decode()},
@@ -51,3 +52,13 @@ def test_a_useless_secret_is_named_but_not_shown(secret: bytes) -> None:
     with pytest.raises(ImageError, match="pull_secret: the secret 's'") as caught:
         find("other.example/a", secret)
     assert "hunter2" not in str(caught.value)
+
+
+@pytest.mark.parametrize("form", SAVED_FORMS)
+def test_a_login_is_the_same_however_it_was_saved(tmp_path: Path, form: str) -> None:
+    save = SAVED_FORMS[form]
+    (file := tmp_path / "config.json").write_bytes(save(CONFIG.decode()))
+
+    assert find("python", save("me:word\n")) == Login("me", "word", "s")
+    assert find("python", file.read_bytes()) == Login("hub", "se:cret", "s")
+    assert find("python", file=file) == Login("hub", "se:cret")

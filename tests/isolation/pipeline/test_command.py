@@ -8,20 +8,30 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.disk.homes import Homes
 from mesos_actor.isolation.host_paths.accounts import Owner
 from mesos_actor.isolation.launcher.program import Program
-from mesos_actor.isolation.pipeline.command import CommandError, check_personal_account, limits_of, may_raise
+from mesos_actor.isolation.pipeline.command import (
+    CommandError,
+    check_personal_account,
+    limits_of,
+    may_raise,
+    secret_variables,
+)
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError
 from mesos_actor.isolation.pipeline.preparation import Preparation, Sandbox
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
-from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit
+from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit, SecretUse
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.benches import launch
 from tests.isolation.container_ids import own_id
+from tests.saved_text import SAVED_FORMS
 
 if TYPE_CHECKING:
     RealBench = Any
@@ -138,3 +148,11 @@ def test_own_accounts_exclude_the_ids_of_services(
 
     with nullcontext() if is_personal else pytest.raises(CommandError, match="system account"):
         check_personal_account(launch)
+
+
+@pytest.mark.parametrize("form", SAVED_FORMS)
+def test_a_secret_variable_is_the_password_however_its_file_was_saved(form: str) -> None:
+    command = Command(("true",), secret_uses=(SecretUse("db", "PASSWORD"),))
+    secret = SecretValue("db", SAVED_FORMS[form](" swordfish é \n"))
+
+    assert secret_variables(replace(launch("c", command), secrets=(secret,))) == {"PASSWORD": " swordfish é "}

@@ -23,6 +23,7 @@ from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.ids import plain_name
 from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
 from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.user_text import read_text
 
 from . import on_host
 from .settings import KILL_GRACE_S, REFUSED, STOP_SIGNAL, TASK_ENV, Settings
@@ -98,7 +99,7 @@ def make_parser() -> argparse.ArgumentParser:
 
 def _read_properties(path: Path) -> dict[str, str]:
     properties = {}
-    for number, line in enumerate(map(str.strip, path.read_text().splitlines()), start=1):
+    for number, line in enumerate(map(str.strip, read_text(path).split("\n")), start=1):
         if not line or line.startswith(("#", "!")):
             continue
         entry = re.fullmatch(r"([^\s=:\\]+)\s*[\s=:]\s*([^\\]*)", line)

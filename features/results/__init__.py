@@ -9,8 +9,9 @@ shell/store.py    its SQLite file, with the bounds
 The same store holds workdirs, which travel the other way: from a client to the masters, and from there to agents.
 
 workdirs.py         the leader's part: who may send and read, and which are needed; and the agent's part
-shell/packing.py    the client packs a folder
-shell/sending.py    and sends the archive
+shell/listing.py    the client decides what a folder's copy holds, with git_view.py and private_files.py
+shell/packing.py    it packs that
+shell/sending.py    and sends the archive, unless stamps.py knows that the masters have it
 shell/download.py   an agent's port `workdirs`
 shell/catch_up.py   a master copies the workdirs that it lacks
 """

@@ -77,6 +77,12 @@ class TarEntry(msgspec.Struct, frozen=True, gc=False):
     xattrs: tuple[tuple[str, bytes], ...] = ()
     is_sparse: bool = False
     """The archive omits the file's holes; `TarReader.read` returns them as zeros."""
+    fraction_ns: int = 0
+    """The part of its time below a second, which only a PAX header has."""
+
+    @property
+    def mtime_ns(self) -> int:
+        return self.mtime_s * 1_000_000_000 + self.fraction_ns
 
 
 class TarReader:
@@ -217,6 +223,7 @@ class TarReader:
             self._text(long.get("linkpath") or pax.get("linkpath") or header[157:257].partition(b"\0")[0]),
             tuple((key.removeprefix(_XATTR), value) for key, value in pax.items() if key.startswith(_XATTR)),
             is_sparse,
+            _fraction_ns(pax.get("mtime", b"")),
         )
 
     # -- sparse files -------------------------------------------------------------------------------------------------
@@ -322,6 +329,11 @@ class TarReader:
 
     def _error(self, text: str) -> ImageError:
         return ImageError(f"{self._what}: {text}")
+
+
+def _fraction_ns(time: bytes) -> int:
+    digits = time.partition(b".")[2][:9]
+    return int(digits.ljust(9, b"0")) if digits.isdigit() else 0
 
 
 def _name_of(header: bytes) -> bytes:

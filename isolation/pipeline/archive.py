@@ -70,13 +70,13 @@ def _untar(source: Blob, target: FetchTarget, below: Parts, max_members: int) ->
         _check_count(number, max_members)
         parts = below + relative_parts(entry.name, "member")
         if entry.kind == DIRECTORY:
-            target.add_directory(parts, entry.mode, entry.mtime_s)
+            target.add_directory(parts, entry.mode, entry.mtime_ns)
         elif entry.kind == FILE:
-            target.write(parts, archive, entry.mode, entry.mtime_s)
+            target.write(parts, archive, entry.mode, entry.mtime_ns)
         elif entry.kind == HARD_LINK:
             target.name_again(parts, below + relative_parts(entry.link, "member"))
         elif entry.kind == SYMLINK:
-            target.link_later(parts, entry.link)
+            target.link_later(parts, entry.link, entry.mtime_ns)
         else:
             raise FetchError(f"member {entry.name!r} is neither a file, a directory nor a link")
     if not archive.offset:
@@ -94,23 +94,23 @@ def _unzip(source: IO[bytes], target: FetchTarget, below: Parts, max_members: in
             parts = below + relative_parts(member.filename, "member")
             mode = member.external_attr >> 16
             if member.is_dir():
-                target.add_directory(parts, mode or 0o755, _mtime_s(member))
+                target.add_directory(parts, mode or 0o755, _mtime_ns(member))
             elif stat.S_ISLNK(mode):
                 with archive.open(member) as content:
                     to = content.read(MAX_LINK_BYTES + 1)
                 if len(to) > MAX_LINK_BYTES:
                     raise FetchError(f"member {member.filename!r} is a link of more than {MAX_LINK_BYTES} bytes")
-                target.link_later(parts, os.fsdecode(to))
+                target.link_later(parts, os.fsdecode(to), _mtime_ns(member))
             else:
                 with archive.open(member) as content:
-                    target.write(parts, cast("ByteSource", content), mode or 0o644, _mtime_s(member))
+                    target.write(parts, cast("ByteSource", content), mode or 0o644, _mtime_ns(member))
 
 
-def _mtime_s(member: zipfile.ZipInfo) -> int:
+def _mtime_ns(member: zipfile.ZipInfo) -> int:
     """The time in Info-ZIP's extra field, which is in UTC; else the zip's own, which is local time."""
     if member.extra.startswith(b"UT") and len(member.extra) >= 9 and member.extra[4] & 1:
-        return int.from_bytes(member.extra[5:9], "little")
-    return int(time.mktime((*member.date_time, 0, 0, -1)))
+        return int.from_bytes(member.extra[5:9], "little") * 1_000_000_000
+    return int(time.mktime((*member.date_time, 0, 0, -1))) * 1_000_000_000
 
 
 def _check_count(count: int, max_members: int) -> None:

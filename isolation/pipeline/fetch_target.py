@@ -26,7 +26,8 @@ _ZIP_MAGIC = (b"PK\3\4", b"PK\5\6")
 _CHUNK_BYTES = 1 << 20
 _KEPT_MODE = 0o775
 """The mode bits that a fetched file keeps: no set-user-ID bits, and no write permission for every user of the host."""
-_MAX_TIME_S = 1 << 40
+_KEPT_TIMES_NS = range(1_000_000_000, 1_000_000_000 << 40)
+"""The times that a fetched file keeps. Reproducible archives have 0, which programs such as zip refuse."""
 _RESERVED_NAMES = ("stdout", "stderr")
 
 
@@ -63,7 +64,7 @@ class FetchTarget:
         self._bound_bytes = self.left_bytes = left_bytes
         self._check = check
         self._owner = owner
-        self._links: list[tuple[Parts, str]] = []
+        self._links: list[tuple[Parts, str, int]] = []
         self._directories: dict[Parts, tuple[int, int]] = {}
 
     def __enter__(self) -> FetchTarget:
@@ -99,14 +100,14 @@ class FetchTarget:
         if self.left_bytes < 0:
             raise FetchError(f"more than {self._bound_bytes} bytes, the bound for what is fetched here")
 
-    def _give(self, descriptor: int, mode: int, mtime_s: int = 0) -> None:
+    def _give(self, descriptor: int, mode: int, mtime_ns: int = 0) -> None:
         if self._owner is not None:
             os.fchown(descriptor, *self._owner)
         os.fchmod(descriptor, mode)
-        if 0 < mtime_s < _MAX_TIME_S:  # reproducible archives have 0, which programs such as zip refuse
-            os.utime(descriptor, (mtime_s, mtime_s))
+        if mtime_ns in _KEPT_TIMES_NS:
+            os.utime(descriptor, ns=(mtime_ns, mtime_ns))
 
-    def write(self, parts: Parts, source: ByteSource, mode: int, mtime_s: int = 0) -> None:
+    def write(self, parts: Parts, source: ByteSource, mode: int, mtime_ns: int = 0) -> None:
         """Put all of `source` in a new file, replacing what a former URI left there."""
         folder = self._place(parts)
         paid_bytes = self.entry_bytes
@@ -118,7 +119,7 @@ class FetchTarget:
                 paid_bytes = max(0, paid_bytes - len(chunk))
                 file.write(chunk)
             file.flush()
-            self._give(file.fileno(), mode & _KEPT_MODE | 0o400, mtime_s)
+            self._give(file.fileno(), mode & _KEPT_MODE | 0o400, mtime_ns)
 
     def _place(self, parts: Parts) -> int:
         """Open the parent directory of a new entry, and ensure that the entry's name is free."""
@@ -145,28 +146,30 @@ class FetchTarget:
         self._place(parts)
         self._tree.hard_link(original, parts)
 
-    def link_later(self, parts: Parts, to: str) -> None:
+    def link_later(self, parts: Parts, to: str, mtime_ns: int = 0) -> None:
         """Queue a symlink. Symlinks are created last, so that nothing is written through them."""
         _check_name(parts)
         if not to or "\0" in to:
             raise FetchError(f"the link {'/'.join(parts)!r} has no valid target")
-        self._links.append((parts, to))
+        self._links.append((parts, to, mtime_ns))
 
-    def add_directory(self, parts: Parts, mode: int, mtime_s: int) -> None:
+    def add_directory(self, parts: Parts, mode: int, mtime_ns: int) -> None:
         """Create a directory. It gets its mode and time in `finish`, when nothing more is written into it."""
         self.directory(parts)
-        self._directories[parts] = mode, mtime_s
+        self._directories[parts] = mode, mtime_ns
 
     def finish(self, top: Parts) -> None:
         """Create the queued symlinks, and set the modes and times of the added directories other than `top`."""
-        for parts, to in self._links:
+        for parts, to, mtime_ns in self._links:
             folder = self._place(parts)
             os.symlink(to, parts[-1], dir_fd=folder)
             if self._owner is not None:
                 os.chown(parts[-1], *self._owner, dir_fd=folder, follow_symlinks=False)
+            if mtime_ns in _KEPT_TIMES_NS:
+                os.utime(parts[-1], ns=(mtime_ns, mtime_ns), dir_fd=folder, follow_symlinks=False)
         for parts in sorted(self._directories.keys() - {top}, key=len, reverse=True):
-            mode, mtime_s = self._directories[parts]
-            self._give(self.directory(parts), mode & _KEPT_MODE | 0o500, mtime_s)
+            mode, mtime_ns = self._directories[parts]
+            self._give(self.directory(parts), mode & _KEPT_MODE | 0o500, mtime_ns)
 
 
 def is_archive(name: str) -> bool:

@@ -7,17 +7,11 @@ part of the task. A larger one is only named here, and `workdirs` sends it to th
 from __future__ import annotations
 
 import base64
-import codecs
-import contextlib
-import io
 import os
 import re
-import stat
-import sys
-from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import Any
 
 from mesos_actor.features.job_client.shell.configuration import with_configuration
 from mesos_actor.features.jobs.specs.fields import check_text
@@ -26,28 +20,27 @@ from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, check_supp
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.progress import tell
 
-if TYPE_CHECKING:
-    import tarfile
-
 MAX_INLINE_BYTES = 256 << 10
 """The largest local file that becomes a part of the task."""
 _BUNDLE_NAME = re.compile(r"(requirements|pylock)\.[0-9a-f]{8}\.(txt|toml)")
 """The file that `_carried_packages` makes."""
 
 
-def with_local_files(spec: Any, where: str = "", workdir: str = "") -> Any:
+def with_local_files(spec: Any, where: str = "", workdir: str = "", keeps_times: bool = True) -> Any:
     """Return a parsed, unvalidated batch or service spec with its relative `uris` embedded as `files` and its output
     paths made absolute. Raises InvalidInput if a file is unreadable or too large; with `where` (`.` for the top),
-    its text begins with the whole key. `workdir` is the one that a sidecar inherits."""
+    its text begins with the whole key. `workdir` and `keeps_times` are what an inner table inherits."""
     if not isinstance(spec, Mapping):
         return spec
     workdir = str(spec.get("workdir", workdir))
+    if where == ".":
+        keeps_times = sends_times(spec)
     try:
         done = with_configuration(dict(spec))
-        volume_keys, renamed_files = _sent_volumes(done)
+        volume_keys, renamed_files = _sent_volumes(done, keeps_times)
         done |= volume_keys
         items = [values_of(item, index) for index, item in enumerate(_texts(done, "each"))]
-        carried = _carried(_texts(done, "uris"), items)
+        carried = _carried(_texts(done, "uris"), items, keeps_times)
         files = [*carried.get("files", []), *renamed_files]
         if files and isinstance(done.get("files", []), list):
             carried["files"] = [*done.get("files", []), *files]
@@ -59,10 +52,17 @@ def with_local_files(spec: Any, where: str = "", workdir: str = "") -> Any:
     for key in ("service", "task", "init", "sidecar"):
         if isinstance(tables := done.get(key), list):
             done[key] = [
-                with_local_files(table, where and f"{where}{key}[{number}].", workdir)
+                with_local_files(table, where and f"{where}{key}[{number}].", workdir, keeps_times)
                 for number, table in enumerate(tables)
             ]
     return done
+
+
+def sends_times(job: Mapping[str, Any]) -> bool:
+    """Whether a job's folders keep their times. Those of services do not: another archive is another version, so a
+    `touch` or a new checkout would restart all instances.
+    """
+    return "task" in job
 
 
 def checked_batch(data: Any, written: Any, job_file: str = "") -> BatchSpec:
@@ -109,7 +109,7 @@ def _absolute_outputs(table: Mapping[str, Any], items: list[dict[str, str]]) -> 
     return keys
 
 
-def _sent_volumes(table: Mapping[str, Any]) -> tuple[dict[str, Any], list[dict[str, Any]]]:
+def _sent_volumes(table: Mapping[str, Any], keeps_times: bool) -> tuple[dict[str, Any], list[dict[str, Any]]]:
     """Return the keys that send the local sources of `container.volumes` along, and mount them from the sandbox;
     and the packed files that get another name there, because theirs is taken."""
     container = table.get("container")
@@ -129,7 +129,7 @@ def _sent_volumes(table: Mapping[str, Any]) -> tuple[dict[str, Any], list[dict[s
                 uris.append(path)
             elif path not in map(os.path.normpath, uris):
                 name = f"{_sha256(os.fsencode(path))[:8]}-{name}"
-                renamed[name] = _packed(path) | {"name": name, "sources": [path]}
+                renamed[name] = _packed(path, keeps_times) | {"name": name, "sources": [path]}
             source = f"./{name}"
         volumes.append(source + colon + rest)
 
@@ -142,7 +142,7 @@ def _is_local(uri: str) -> bool:
     return bool(uri) and not uri.startswith("/") and "://" not in uri
 
 
-def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
+def _carried(uris: list[str], items: list[dict[str, str]], keeps_times: bool) -> dict[str, Any]:
     """Return the keys that hold the local files among `uris`."""
     for uri in uris if items else ():
         check_supported(uri, "uris")
@@ -153,14 +153,15 @@ def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
         for path in filter(_is_local, (fill(uri, values) for uri in varying)):
             _check_names([fill(uri, values) for uri in uris])
             if path not in files:
-                files[path] = _packed(path)
+                files[path] = _packed(path, keeps_times)
                 size_bytes += len(files[path]["data"])
             if size_bytes > MAX_SPEC_BYTES:
                 raise InvalidInput("uris: the items' files are too large to send along; give absolute paths or URLs")
     keys: dict[str, Any] = {"item_files": files} if files else {}
     if local := [uri for uri in uris if _is_local(uri) and uri not in varying]:
         _check_names(uris)
-        keys |= {"uris": [uri for uri in uris if uri not in local], "files": list(map(_packed_with_source, local))}
+        keys["uris"] = [uri for uri in uris if uri not in local]
+        keys["files"] = [_packed_with_source(uri, keeps_times) for uri in local]
     return keys
 
 
@@ -196,24 +197,26 @@ def _name(path: str) -> str:
     return os.path.basename(os.path.abspath(path))  # noqa: PTH100, PTH119 - a link keeps its name
 
 
-def _packed(path: str) -> dict[str, Any]:
-    """Pack a file, or a directory as an archive. The same content gives the same result."""
+def _packed(path: str, keeps_times: bool = True) -> dict[str, Any]:
+    """Pack a file, or a directory as an archive. Tells the user how that archive differs from the directory."""
+    from mesos_actor.features.job_client.shell.sent_files import SentFile
+
     check_text(path, "uris")
     if path.endswith("#extract"):
-        return _packed(path.removesuffix("#extract")) | {"extract": True}
-    content = io.BytesIO()
-    try:
-        pack_local_file(path, content, MAX_INLINE_BYTES)
-        keys = inline_keys(content.getvalue())
-    except TooLarge:
-        keys = {"data": "", "stored": str(Path(path).absolute())}
+        return _packed(path.removesuffix("#extract"), keeps_times) | {"extract": True}
 
-    mode = Path(path).stat().st_mode
-    return {"name": _name(path), **keys, "directory": stat.S_ISDIR(mode), "executable": bool(mode & 0o111)}
+    file = SentFile(path, keeps_times=keeps_times)
+    if file.folder is not None and file.folder.differs:
+        tell(file.folder.describe())
+
+    content = file.packed(MAX_INLINE_BYTES)
+    keys = {"data": "", "stored": str(Path(path).absolute())} if content is None else inline_keys(content)
+    is_executable = bool(file.found.st_mode & 0o111)
+    return {"name": _name(path), **keys, "directory": file.folder is not None, "executable": is_executable}
 
 
-def _packed_with_source(uri: str) -> dict[str, Any]:
-    file = _packed(uri)
+def _packed_with_source(uri: str, keeps_times: bool) -> dict[str, Any]:
+    file = _packed(uri, keeps_times)
     path = uri.removesuffix("#extract")
     return file if os.path.normpath(path) == file["name"] else file | {"sources": [path]}
 
@@ -236,12 +239,12 @@ def _has_other_content(path: Path, file: Mapping[str, Any]) -> bool:
     import hashlib
     import tempfile
 
-    from mesos_actor.protocol.validation.workdirs import MAX_ARCHIVE_BYTES
+    from mesos_actor.features.job_client.shell.sent_files import SentFile
 
     digest = _packed(str(path)).get("sha256")
     if digest is None:
         with tempfile.TemporaryFile() as packed:
-            pack_local_file(str(path), packed, MAX_ARCHIVE_BYTES)
+            SentFile(str(path)).pack(packed)
             packed.seek(0)
             digest = hashlib.file_digest(packed, "sha256").hexdigest()
     return digest not in (file.get("stored") or file.get("sha256", ""))
@@ -258,118 +261,5 @@ def _sha256(data: bytes) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
-def pack_local_file(path: str, target: IO[bytes], max_bytes: int) -> None:
-    """Write a file's content to the empty `target`, or a directory's archive. Tells the user what links have added to
-    that archive from outside the directory. Raises InvalidInput, TooLarge."""
-    try:
-        found = Path(path).stat()
-        if stat.S_ISDIR(found.st_mode):
-            _Archive(path, target, max_bytes).pack()
-        elif stat.S_ISREG(found.st_mode):
-            with open(path, "rb") as file:
-                while max(found.st_size, target.tell()) <= max_bytes and (data := file.read(1 << 20)):
-                    target.write(data)
-            if max(found.st_size, target.tell()) > max_bytes:
-                raise TooLarge(path, max_bytes)
-        else:
-            raise InvalidInput(f"uris: {path!r} is neither a file nor a directory")
-    except OSError as error:
-        where = "a relative path names a file of this host, and an absolute path a file of the agent"
-        raise InvalidInput(f"uris: {path!r}: {error.strerror}: {error.filename}; {where}") from None
-
-
-class TooLarge(InvalidInput):
-    """The error for a local file that exceeds the size limit of the way in which it was to be sent."""
-
-    def __init__(self, path: str, max_bytes: int, mostly: str = "") -> None:
-        super().__init__(
-            f"uris: {path!r} has more than {max_bytes >> 20} MiB, packed if it is a directory, too much "
-            f"to travel with a task{mostly}: put it where the agents can read it, and name it by its absolute path"
-            " or its URL"
-        )
-
-
-class _Archive(io.RawIOBase):
-    """Packs a directory, and aborts when the size limit is exceeded."""
-
-    def __init__(self, path: str, target: IO[bytes], max_bytes: int) -> None:
-        self._path = path
-        self._target = target
-        self._max_bytes = max_bytes
-        #: Top-level entry of the directory -> bytes packed from it, before compression.
-        self._sizes: Counter[str] = Counter()
-        #: What lies outside the directory, and was packed in place of a link.
-        self._outside: list[str] = []
-
-    def pack(self) -> None:
-        import gzip
-        import tarfile
-
-        level = 9 if self._max_bytes <= MAX_INLINE_BYTES else 1
-        with (
-            gzip.GzipFile(fileobj=self, mode="wb", compresslevel=level, mtime=0) as packed,
-            tarfile.open(fileobj=packed, mode="w") as archive,
-        ):
-            archive.add(self._path, arcname=".", filter=self._entry)
-        if self._outside:
-            tell(f"uris: links lead out of {self._path!r}, so its copy also holds {', '.join(self._outside)}")
-
-    def _entry(self, info: tarfile.TarInfo) -> tarfile.TarInfo:
-        if info.issym():
-            self._follow(info)
-        if not (info.isfile() or info.isdir() or info.issym() or info.islnk()):
-            raise InvalidInput(f"uris: {self._path!r}: {info.name!r} in it is neither a file, a directory nor a link")
-        info.uid = info.gid = info.mtime = 0
-        info.uname = info.gname = ""
-        self._sizes[info.name.removeprefix("./").partition("/")[0]] += info.size
-        return info
-
-    def _follow(self, info: tarfile.TarInfo) -> None:
-        """Replace a symlink that points outside the directory with its target, like rsync's --copy-unsafe-links. The
-        link would be broken on the agent."""
-        import tarfile
-
-        top = Path(self._path).resolve()
-        link = Path(self._path, info.name)
-        folder = link.parent.resolve()
-        target = Path(os.path.realpath(link))  # realpath tolerates symlink loops
-        leaves = os.path.normpath(Path(info.name).parent / info.linkname).startswith(("/", ".."))
-        if target.is_relative_to(top):
-            info.linkname = os.path.relpath(target, folder) if leaves else info.linkname
-        elif folder.is_relative_to(target):
-            raise InvalidInput(f"uris: {self._path!r}: the link {info.name!r} leads to a directory that it is in")
-        elif target.exists():
-            self._outside.append(repr(str(target)))
-            found = target.stat()
-            kinds = {stat.S_IFDIR: tarfile.DIRTYPE, stat.S_IFREG: tarfile.REGTYPE}
-            info.type = kinds.get(stat.S_IFMT(found.st_mode), tarfile.CHRTYPE)
-            info.size = found.st_size if info.isreg() else 0
-            info.mode = stat.S_IMODE(found.st_mode)
-            info.linkname = ""
-        elif leaves:
-            raise InvalidInput(
-                f"uris: {self._path!r}: the link {info.name!r} leads to {str(target)!r}, which is missing"
-            )
-
-    def write(self, data: Any, /) -> int:
-        if self._target.tell() + len(data) > self._max_bytes:
-            (largest, _), *_ = self._sizes.most_common(1)
-            raise TooLarge(self._path, self._max_bytes, f" (of what was packed until then, most is {largest!r})")
-        return self._target.write(data)
-
-
 MAX_SPEC_BYTES = 16 * 1024 * 1024
 """The largest spec or job file."""
-
-
-def read_file(file: Path) -> bytes:
-    """Read `file`; `-` is standard input. Raises InvalidInput when it cannot be read, or is too large."""
-    try:
-        # Limit the read: the file may be an endless device.
-        with contextlib.nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as source:
-            raw = source.read(MAX_SPEC_BYTES + 1)
-    except OSError as error:
-        raise InvalidInput(f"{file}: {error.strerror}; give the path of a TOML or JSON file") from None
-    if len(raw) > MAX_SPEC_BYTES:
-        raise InvalidInput(f"{file}: larger than {MAX_SPEC_BYTES} bytes")
-    return raw.removeprefix(codecs.BOM_UTF8)  # written by editors and spreadsheets on Windows

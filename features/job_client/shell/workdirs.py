@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from mesos_actor.features.job_client.shell.local_files import sends_times
 from mesos_actor.features.jobs.specs.fields import TABLES_WITH_WORKDIRS, stored_files_in, workdirs_in
 from mesos_actor.features.jobs.summary import COMMIT_LABEL
 from mesos_actor.protocol.errors import InvalidInput
@@ -35,10 +36,18 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
     if not paths:
         return job
 
+    from mesos_actor.features.job_client.shell.absolute_paths import refuse_paths_into_workdirs
     from mesos_actor.features.results.shell.packing import Folder
     from mesos_actor.features.results.shell.sending import claim_workdir, send_folder
 
-    folders = {path: Folder(path) for path in paths if not WorkdirName.parse(path)}
+    folders = {path: Folder(path, keeps_times=sends_times(job)) for path in paths if not WorkdirName.parse(path)}
+    try:
+        refuse_paths_into_workdirs(job, folders)
+    except InvalidInput as error:
+        if "task" in job and "schedule" not in job:
+            raise
+        tell(str(error))  # the file of a running service or cron job stays valid (docs/reference/compatibility.md)
+
     names = {path: claim_workdir(cluster, role, path) for path in paths if path not in folders}
     for path, folder in folders.items():
         tell(folder.describe())
@@ -49,7 +58,7 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
 def commit_labels(job: Table, earlier_commit: str = "") -> dict[str, str]:
     """Return the label with the git commit of a job's folders, if they agree on one. `job` names the folders as its
     user does, and those that were sent before are of `earlier_commit`."""
-    from mesos_actor.features.results.shell.packing import read_commit
+    from mesos_actor.features.results.shell.git_view import read_commit
 
     commits = {earlier_commit if WorkdirName.parse(path) else read_commit(path) for path in set(workdirs_in(job))}
     if "" in commits or len({commit.partition("+")[0] for commit in commits}) != 1:

@@ -1,212 +1,249 @@
-"""Packs a folder as git sees it: with changed and new files, without ignored ones. Equal files give equal archives."""
+"""Packs a local folder as a .tar.gz with its times and modes. listing.py decides what the archive holds."""
 
 from __future__ import annotations
 
-import gzip
-import hashlib
+import contextlib
 import os
 import stat
-import subprocess
-import tarfile
 import tempfile
-from collections.abc import Mapping
-from io import BufferedRandom
+import time
+from collections.abc import Container, Generator, Mapping
+from functools import cached_property
 from itertools import islice
 from pathlib import Path
+from typing import IO, TYPE_CHECKING, NamedTuple
 
+from mesos_actor.features.results.shell.listing import Entry, Listing, Omission
+from mesos_actor.features.results.shell.stamps import stamp_of
 from mesos_actor.isolation.pipeline.paths import TEMPORARY
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import size_text
-from mesos_actor.protocol.validation.workdirs import MAX_WORKDIR_BYTES, WorkdirName
+from mesos_actor.protocol.validation.workdirs import MAX_WORKDIR_BYTES
 from mesos_actor.runtime.progress import activity
 
-MAX_FILES = 100_000
-"""The most files in a workdir."""
+if TYPE_CHECKING:
+    import tarfile
+
 MAX_NAMED = 5
-"""The most paths that a message about a workdir names."""
+"""The most paths of one kind that a message about a folder names."""
 MAX_MEASURED_FILES = 5_000
 """The most files that are measured in each ignored directory. A data set may have millions."""
 MAX_MEASURED_PATHS = 1_000
 """The most ignored paths whose sizes are measured."""
 RESERVED_NAMES = ("stdin", "stdout", "stderr")
 """The file names that the sandbox itself uses, and that are therefore reserved in a workdir."""
-_GIT = ("git", "-c", "safe.bareRepository=explicit")
-"""A folder that merely looks like a repository may be a task's result, so git must not read settings from it."""
-_ADVICE = "list what the job does not need in .gitignore (and `git rm --cached` it), and keep data on the hosts"
+
+
+class Purpose(NamedTuple):
+    """What a folder is sent as: the key that names it, and the limits."""
+
+    key: str
+    obeys_git: bool
+    max_bytes: int
+    max_entries: int
+    advice: str
+
+
+WORKDIR = Purpose(
+    "workdir",
+    obeys_git=True,
+    max_bytes=MAX_WORKDIR_BYTES,
+    max_entries=100_000,
+    advice="list what the job does not need in .gitignore (and `git rm --cached` it), and keep data on the hosts",
+)
+"""The folder in which a task starts."""
+URI = Purpose(
+    "uris:",
+    obeys_git=False,
+    max_bytes=16 << 30,
+    max_entries=199_999,
+    advice="put it where the agents can read it, and name it by its absolute path or its URL",
+)
+"""A folder among `uris`. The limits are what an agent unpacks at most."""
 
 
 class Folder:
-    """A local folder that is to be packed as a workdir: the files of the directory `path`. Raises InvalidInput if they
-    cannot be listed, or are too many or too large.
+    """A local folder that is to be packed. Without `keeps_times`, equal contents and modes give equal archives. Raises
+    InvalidInput if the files cannot be listed, or are too many or too large.
     """
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, purpose: Purpose = WORKDIR, *, keeps_times: bool = True) -> None:
         self._top = Path(path)
-        self._where = f"workdir {path!r}"
-        self.sizes_bytes: dict[str, int] = {}
-        """The files and links to send, by their relative paths."""
-        self._ignored: list[str] = []
-        try:
+        self._where = f"{purpose.key} {path!r}"
+        self._purpose = purpose
+        self._keeps_times = keeps_times
+        self._listed_ns = time.time_ns()
+        with self._explaining_errors(), activity(f"listing the files of {path}"):
             if not self._top.is_dir():
                 raise InvalidInput(
                     f"{self._where}: is no directory of this host; for a directory on the task's host, use cwd"
                 )
-            with activity(f"listing the files of {path}"):
-                self._add_repository(Path())
-        except OSError as error:
-            raise self._explain(error) from None
-        self._check()
+            self.listing = Listing(path, self._where, purpose.max_entries, obeys_git=purpose.obeys_git)
 
-    def _explain(self, error: OSError) -> InvalidInput:
-        if error.filename == "git":
-            return InvalidInput(f"{self._where}: git decides what is sent, and cannot be run here; install git")
-        if error.errno is None:
-            return InvalidInput(f"{self._where}: a file has changed while it was packed ({error}); try again")
-        return InvalidInput(f"{self._where}: {error.strerror}: {error.filename or tempfile.gettempdir()}")
+        files = (entry for entry in self.listing.entries if not stat.S_ISDIR(entry.found.st_mode))
+        self._sizes_bytes = {entry.name: entry.found.st_size for entry in files}
+        self._check_size()
+        if purpose is WORKDIR:
+            self._check_workdir()
 
-    def _git(self, directory: Path, *arguments: str) -> list[str]:
-        ended = subprocess.run(
-            [*_GIT, *arguments], cwd=directory, stdin=subprocess.DEVNULL, capture_output=True, check=False
-        )
-        if ended.returncode:
-            raise InvalidInput(f"{self._where}: git cannot list it: {ended.stderr.decode(errors='replace').strip()}")
-        return [os.fsdecode(name) for name in ended.stdout.split(b"\0") if name]
-
-    def _add_repository(self, below: Path) -> None:
-        directory = (self._top / below).resolve()
-        with tempfile.TemporaryDirectory() as empty:
-            listing = ["ls-files", "-z", "--others", "--exclude-standard"]
-            if not any((parent / ".git").exists() for parent in (directory, *directory.parents)):
-                # With an empty repository elsewhere, git reads the .gitignore files of a plain folder too.
-                self._git(directory, f"--git-dir={empty}", "init", "--quiet", "--bare")
-                listing = [f"--git-dir={empty}", "--work-tree=.", *listing]
-
-            names = self._git(directory, *listing, "--cached")
-            if names:
-                ignored = self._git(directory, *listing, "--ignored", "--directory")
-                self._ignored += [str(below / name) for name in ignored]
-
-        # git still lists the tracked files of a folder that a link has replaced, but takes them for deleted.
-        folders = {Path(name).parent for name in names}
-        linked = {folder for folder in folders if os.path.realpath(directory / folder) != str(directory / folder)}
-        for name in names:
-            if Path(name).parent not in linked:
-                self._add(below / name)
-
-    def _add(self, name: Path) -> None:
+    @contextlib.contextmanager
+    def _explaining_errors(self) -> Generator[None]:
         try:
-            found = (self._top / name).lstat()
-        except (FileNotFoundError, NotADirectoryError):
-            return  # it is tracked, but was deleted
+            yield
+        except OSError as error:
+            if error.errno is None:
+                text = f"a file has changed while it was packed ({error}); try again"
+            else:
+                text = f"{error.strerror}: {error.filename or tempfile.gettempdir()}"
+            raise InvalidInput(f"{self._where}: {text}") from None
 
-        if stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode):
-            self.sizes_bytes[str(name)] = found.st_size
-        elif name.parts and (self._top / name / ".git").exists():  # a submodule, or another repository
-            self._add_repository(name)
-
-    def _check(self) -> None:
-        if not self.sizes_bytes:
-            raise InvalidInput(f"{self._where}: has no files that git does not ignore; see: git status --ignored")
-        if len(self.sizes_bytes) > MAX_FILES or sum(self.sizes_bytes.values()) > MAX_WORKDIR_BYTES:
-            texts = {name: size_text(size_bytes) for name, size_bytes in self.sizes_bytes.items()}
+    def _check_size(self) -> None:
+        purpose = self._purpose
+        is_cut_off = len(self.listing.entries) > purpose.max_entries
+        if is_cut_off or sum(self._sizes_bytes.values()) > purpose.max_bytes:
             raise InvalidInput(
-                f"{self._where}: has {self._total_text()}, and at most {size_text(MAX_WORKDIR_BYTES)} in "
-                f"{MAX_FILES:,} files can be sent. The largest are {_name_largest(self.sizes_bytes, texts)}; {_ADVICE}"
+                f"{self._where}: has {'at least ' if is_cut_off else ''}{self._total_text()}, and at most "
+                f"{size_text(purpose.max_bytes)} in {purpose.max_entries:,} files and folders can be sent. The largest "
+                f"are {self.name_largest_files()}{self._added_text()}; {purpose.advice}"
             )
 
-        for name in self.sizes_bytes:
-            top_name = name.partition("/")[0]
-            if top_name in TEMPORARY.values():
-                raise InvalidInput(f"{self._where}: {top_name!r} is the task's temporary folder; rename or ignore it")
-            if top_name in RESERVED_NAMES:
+    def _check_workdir(self) -> None:
+        if self.listing.git.is_empty:
+            raise InvalidInput(f"{self._where}: has no files that git does not ignore; see: git status --ignored")
+
+        for name in {name.partition("/")[0] for name in self._sizes_bytes}:
+            if name in TEMPORARY.values():
+                raise InvalidInput(f"{self._where}: {name!r} is the task's temporary folder; rename or ignore it")
+            if name in RESERVED_NAMES:
                 raise InvalidInput(f"{self._where}: {name!r} would replace the task's own stream; rename or ignore it")
 
-    def _total_text(self) -> str:
-        noun = "file" if len(self.sizes_bytes) == 1 else "files"
-        return f"{size_text(sum(self.sizes_bytes.values()))} in {len(self.sizes_bytes):,} {noun}"
+    @cached_property
+    def names(self) -> frozenset[str]:
+        """The relative paths of all that the copy holds."""
+        return frozenset(entry.name for entry in self.listing.entries)
+
+    # -- telling the user ---------------------------------------------------------------------------------------------
+
+    @property
+    def differs(self) -> bool:
+        """Whether the copy lacks something of the folder, or holds something from outside it."""
+        return bool(self.listing.left_out or self.listing.added)
 
     def describe(self) -> str:
-        """Return a line with the size, and the largest things that are left out."""
-        sizes_bytes: dict[str, int] = {}
-        texts: dict[str, str] = {}
-        ignored = set(self._ignored)
-        outermost = [name for name in self._ignored if ignored.isdisjoint(map(str, Path(name).parents))]
-        outermost.sort(key=lambda name: name.count("/"))
-        for name in outermost[:MAX_MEASURED_PATHS]:
-            sizes_bytes[name], is_exact = _measure(self._top / name)
-            texts[name] = ("" if is_exact else "over ") + size_text(sizes_bytes[name])
-
-        line = f"{self._where}: {self._total_text()}"
-        if outermost:
-            line += f"; left out, because git ignores them: {_name_largest(sizes_bytes, texts)}"
-        if len(outermost) > MAX_NAMED:
-            line += f" and {len(outermost) - MAX_NAMED:,} more"
+        """Return a line with the size, and with what the copy lacks or has in addition."""
+        line = f"{self._where}: {self._total_text()}{self._added_text()}"
+        if self._purpose.obeys_git and self.listing.git.is_in_repository:
+            line += "; without '.git'"
+        for omission in Omission:
+            if names := sorted(self.listing.left_out.get(omission, ())):
+                named = self._name_ignored(names) if omission is Omission.IGNORED else _name_first(names)
+                line += f"; left out, {omission.value}: {named}{_count_rest(names)}"
+        if links := self.listing.broken_links:
+            line += f"; these links lead to what is left out: {_name_first(links)}{_count_rest(links)}"
         return line
 
-    def pack(self, file: BufferedRandom) -> WorkdirName:
-        """Write the archive to the empty `file`, and return its name, without a team. Raises InvalidInput."""
-        try:
-            with (
-                activity(f"packing {self._top}") as progress,
-                gzip.GzipFile("", "wb", compresslevel=1, fileobj=file, mtime=0) as packed,
-                tarfile.open(fileobj=packed, mode="w") as archive,
-            ):
-                for number, name in enumerate(sorted(self.sizes_bytes)):
-                    progress.fraction = number / len(self.sizes_bytes)
-                    self._pack_file(archive, name)
-            size_bytes = file.tell()
-            file.seek(0)
-        except OSError as error:
-            raise self._explain(error) from None
-        return WorkdirName(hashlib.file_digest(file, "sha256").hexdigest(), size_bytes)
+    def name_largest_files(self) -> str:
+        return _name_largest(self._sizes_bytes)
 
-    def _pack_file(self, archive: tarfile.TarFile, name: str) -> None:
-        """Add a file to the archive. As in git, a link stays a link, and the only attribute kept is whether the file is
-        executable.
-        """
-        path = self._top / name
-        entry = tarfile.TarInfo(name)
-        if path.is_symlink():
-            entry.type = tarfile.SYMTYPE
-            entry.linkname = str(path.readlink())
-            archive.addfile(entry)
+    def _total_text(self) -> str:
+        noun = "file" if len(self._sizes_bytes) == 1 else "files"
+        return f"{size_text(sum(self._sizes_bytes.values()))} in {len(self._sizes_bytes):,} {noun}"
+
+    def _added_text(self) -> str:
+        added = sorted(self.listing.added)
+        if not added:
+            return ""
+        return f"; links lead out of it, so its copy also holds {_name_first(added)}{_count_rest(added)}"
+
+    def _name_ignored(self, names: list[str]) -> str:
+        shallowest = sorted(names, key=lambda name: name.count("/"))[:MAX_MEASURED_PATHS]
+        measured = {name: _measure(self._top / name) for name in shallowest}
+        inexact = [name for name, (_, is_exact) in measured.items() if not is_exact]
+        return _name_largest({name: size_bytes for name, (size_bytes, _) in measured.items()}, inexact)
+
+    # -- packing ------------------------------------------------------------------------------------------------------
+
+    def stamp(self) -> str:
+        """Return a text that changes whenever the archive would; see stamps.py."""
+        return stamp_of(self.listing.entries, self._listed_ns, f"folder, times: {self._keeps_times}")
+
+    def pack(self, file: IO[bytes], level: int = 1) -> None:
+        """Write the archive to `file`, compressed at gzip's `level`. Raises InvalidInput."""
+        import gzip  # an unchanged folder needs neither
+        import tarfile
+
+        entries = self.listing.entries
+        first_names: dict[tuple[int, int], str] = {}
+        with (
+            self._explaining_errors(),
+            activity(f"packing {self._top}") as progress,
+            gzip.GzipFile("", "wb", compresslevel=level, fileobj=file, mtime=0) as packed,
+            tarfile.open(fileobj=packed, mode="w") as archive,
+        ):
+            top = tarfile.TarInfo(".")  # an empty folder arrives too
+            top.type = tarfile.DIRTYPE
+            top.mode = 0o755
+            archive.addfile(top)
+            for number, entry in enumerate(entries):
+                progress.fraction = number / len(entries)
+                self._pack_entry(archive, entry, first_names)
+
+    def _pack_entry(self, archive: tarfile.TarFile, entry: Entry, first_names: dict[tuple[int, int], str]) -> None:
+        """`first_names` maps the device and inode of each packed file to its name, for hard links."""
+        import tarfile
+
+        member = tarfile.TarInfo(entry.name)
+        member.mode = stat.S_IMODE(entry.found.st_mode)
+        if self._keeps_times and entry.found.st_mtime > 0:
+            # make compares fractions of a second, and a float would round them.
+            member.mtime, fraction_ns = divmod(entry.found.st_mtime_ns, 1_000_000_000)
+            member.pax_headers = {"mtime": f"{member.mtime}.{fraction_ns:09}"}
+
+        identity = (entry.found.st_dev, entry.found.st_ino)
+        if entry.link:
+            member.type = tarfile.SYMTYPE
+            member.linkname = entry.link
+        elif stat.S_ISDIR(entry.found.st_mode):
+            member.type = tarfile.DIRTYPE
+        elif entry.found.st_nlink > 1 and first_names.setdefault(identity, entry.name) != entry.name:
+            member.type = tarfile.LNKTYPE
+            member.linkname = first_names[identity]
+        if not member.isreg():
+            archive.addfile(member)
             return
 
-        with path.open("rb") as content:
-            found = os.fstat(content.fileno())
-            entry.size = found.st_size
-            entry.mode = 0o755 if found.st_mode & stat.S_IXUSR else 0o644
-            archive.addfile(entry, content)
-
-
-def read_commit(path: str) -> str:
-    """Return the git commit of a folder, with `+changes` if the folder differs from it; empty if it has none."""
-    options = ["--porcelain=v2", "--branch", "--no-ahead-behind", "--untracked-files=normal"]
-    command = [*_GIT, "--no-optional-locks", "-C", path, "status", *options, "--", "."]
-    lines = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout.splitlines()
-    commits = [line.split()[-1].decode() for line in lines if line.startswith(b"# branch.oid ")]
-    if commits in ([], ["(initial)"]):
-        return ""
-    return commits[0] if all(line.startswith(b"#") for line in lines) else f"{commits[0]}+changes"
+        with open(entry.path, "rb") as content:
+            member.size = os.fstat(content.fileno()).st_size
+            archive.addfile(member, content)
 
 
 def _measure(path: Path) -> tuple[int, bool]:
     """Return the bytes of a file or a directory, and whether that is all of them."""
-    files = [path]
+    files = [str(path)]
     if not path.is_symlink() and path.is_dir():
-        below = (Path(directory, name) for directory, _, names in os.walk(path) for name in names)
+        below = (f"{directory}/{name}" for directory, _, names in os.walk(path) for name in names)
         files = list(islice(below, MAX_MEASURED_FILES))
 
     size_bytes = 0
     is_exact = len(files) < MAX_MEASURED_FILES
     for file in files:
         try:
-            size_bytes += file.lstat().st_size
+            size_bytes += os.lstat(file).st_size
         except OSError:
             is_exact = False
     return size_bytes, is_exact
 
 
-def _name_largest(sizes_bytes: Mapping[str, int], texts: Mapping[str, str]) -> str:
+def _name_largest(sizes_bytes: Mapping[str, int], inexact: Container[str] = ()) -> str:
     largest = sorted(sizes_bytes, key=sizes_bytes.__getitem__, reverse=True)[:MAX_NAMED]
-    return ", ".join(f"{name!r} ({texts[name]})" for name in largest)
+    return ", ".join(
+        f"{name!r} ({'over ' if name in inexact else ''}{size_text(sizes_bytes[name])})" for name in largest
+    )
+
+
+def _name_first(names: list[str]) -> str:
+    return ", ".join(map(repr, names[:MAX_NAMED]))
+
+
+def _count_rest(names: list[str]) -> str:
+    return f" and {len(names) - MAX_NAMED:,} more" if len(names) > MAX_NAMED else ""

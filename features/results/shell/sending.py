@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import hashlib
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
-from io import BufferedRandom
 from typing import IO, Protocol
 
+from mesos_actor.features.results.shell.stamps import recall, remember
 from mesos_actor.features.results.workdirs import GONE, INCOMPLETE
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, STORE_WINDOW_BYTES
@@ -27,27 +28,44 @@ class Packable(Protocol):
     large file.
     """
 
-    def pack(self, file: BufferedRandom) -> WorkdirName:
-        """Write the content to the empty `file`, and return its name, without a team."""
+    def stamp(self) -> str:
+        """Return a text that changes whenever the content does (stamps.py); empty if there is no such text."""
+        ...
+
+    def pack(self, file: IO[bytes]) -> None:
+        """Write the content to the empty `file`."""
         ...
 
 
 def send_folder(cluster: Connection, role: str, folder: Packable, *, dry_run: bool = False) -> str:
     """Return the name under which a job in `role` finds the folder. Raises InvalidInput, Unavailable."""
+    stamp = folder.stamp()
+    earlier_name = recall(stamp) if stamp else None
+    if earlier_name is not None and (stored_name := find_workdir(cluster, role, str(earlier_name))):
+        return stored_name
+
     with tempfile.TemporaryFile() as archive:
-        name = folder.pack(archive)
+        folder.pack(archive)
+        size_bytes = archive.tell()
+        archive.seek(0)
+        name = WorkdirName(hashlib.file_digest(archive, "sha256").hexdigest(), size_bytes)
+        if stamp:
+            remember(stamp, name)
+        return _send_archive(cluster, role, name, archive, dry_run)
 
-        async def send_if_tiny(client: Client) -> OperationResult:
-            stored = await client.request(SendWorkdir(new_id(), role, str(name)))
-            if stored.reason == INCOMPLETE and not dry_run and name.size_bytes <= MIN_PIECE_BYTES:
-                return await client.request(next(_pieces(role, name, archive, 0)))
-            return stored
 
-        # Asking, and sending a tiny folder, start faster without a loop.
-        stored = cluster.ask(send_if_tiny)
-        if stored.reason == INCOMPLETE and not dry_run:
-            cluster.call(lambda client: _upload(client, role, name, archive))
-        return stored.data.decode()
+def _send_archive(cluster: Connection, role: str, name: WorkdirName, archive: IO[bytes], dry_run: bool) -> str:
+    async def send_if_tiny(client: Client) -> OperationResult:
+        stored = await client.request(SendWorkdir(new_id(), role, str(name)))
+        if stored.reason == INCOMPLETE and not dry_run and name.size_bytes <= MIN_PIECE_BYTES:
+            return await client.request(next(_pieces(role, name, archive, 0)))
+        return stored
+
+    # Asking, and sending a tiny folder, start faster without a loop.
+    stored = cluster.ask(send_if_tiny)
+    if stored.reason == INCOMPLETE and not dry_run:
+        cluster.call(lambda client: _upload(client, role, name, archive))
+    return stored.data.decode()
 
 
 def find_workdir(cluster: Connection, role: str, workdir: str) -> str:

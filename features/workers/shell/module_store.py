@@ -7,16 +7,13 @@ That is the one way in which modules reach the workers of calls and of actors. A
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import threading
 import time
 from collections.abc import Callable
-from io import BufferedRandom
-from typing import NamedTuple
+from typing import IO, NamedTuple
 
 from mesos_actor.actors.framework import Framework
 from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, Unavailable
-from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.runtime.connection import Connection
 
 RENEW_S = 600.0
@@ -32,9 +29,11 @@ RETRY_S = 1.0
 class _Archive(NamedTuple):
     data: bytes
 
-    def pack(self, file: BufferedRandom) -> WorkdirName:
+    def stamp(self) -> str:
+        return ""  # it is packed already
+
+    def pack(self, file: IO[bytes]) -> None:
         file.write(self.data)
-        return WorkdirName(hashlib.sha256(self.data).hexdigest(), len(self.data))
 
 
 def store_modules(cluster: Connection, role: str, archive: bytes) -> str:

@@ -6,6 +6,7 @@ import ast
 import csv
 import io
 import os
+import stat
 import sys
 import threading
 import warnings
@@ -14,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 from mesos_actor.features.workers.environment import digest_of
 from mesos_actor.protocol.errors import InvalidInput
@@ -29,14 +30,22 @@ _INSTALLED = ("site-packages", "dist-packages")
 _STANDARD = f"{Path(os.__file__).parent}{os.sep}"
 MAX_DATA_BYTES = 4 << 20
 """Limit on the data files of one package."""
+MAX_PACKAGE_ENTRIES = 20_000
+"""Limit on the files and folders of one package."""
 MAX_UNUSED_BYTES = 1 << 20
 """A package with at most this much source is sent whole, since its functions may import the rest."""
-_FIRST_READ: dict[Path, tuple[object, bytes]] = {}
+_FIRST_READ: dict[Path, _ReadFile] = {}
 """Each file that was sent, with its module's spec, which `importlib.reload` replaces. Shared by all executors."""
 _PARSING = threading.Lock()
 """The lock around parsing. Python 3.11 may raise SystemError when two threads are in `ast.parse` (CPython's
 gh-106905).
 """
+
+
+class _ReadFile(NamedTuple):
+    spec: object
+    content: bytes
+    mode: int
 
 
 class OwnModules:
@@ -98,9 +107,9 @@ class OwnModules:
         files = {
             name: _first_read(path, specs[path][1] if path in specs else None)
             for name, path in sources.items()
-            if path in _FIRST_READ or path.is_file()
+            if path in _FIRST_READ or path.exists()
         }
-        size = sum(map(len, files.values()))
+        size = sum(len(file.content) for file in files.values())
         if size > MAX_MODULES_BYTES:
             raise InvalidInput(
                 f"the program's own modules have {size} bytes, at most {MAX_MODULES_BYTES} are sent; "
@@ -110,9 +119,11 @@ class OwnModules:
             return b"", ""
         buffer = io.BytesIO()
         with zipfile.ZipFile(buffer, "w") as archive:
-            for name in sorted(files):
-                entry = zipfile.ZipInfo(name)  # no timestamp, to be reproducible
-                archive.writestr(entry, files[name], zipfile.ZIP_DEFLATED)
+            for name, file in sorted(files.items()):
+                # Without a time, because the archive's digest is the version of the code.
+                entry = zipfile.ZipInfo(f"{name}/" if stat.S_ISDIR(file.mode) else name)
+                entry.external_attr = file.mode << 16
+                archive.writestr(entry, file.content, zipfile.ZIP_DEFLATED)
         data = buffer.getvalue()
         return data, digest_of(data)
 
@@ -218,10 +229,11 @@ def _recorded_files(entry: str) -> frozenset[str]:
     return frozenset(files)
 
 
-def _first_read(path: Path, spec: object) -> bytes:
-    if path not in _FIRST_READ or (spec is not None and spec is not _FIRST_READ[path][0]):
-        _FIRST_READ[path] = (spec, path.read_bytes())
-    return _FIRST_READ[path][1]
+def _first_read(path: Path, spec: object) -> _ReadFile:
+    if path not in _FIRST_READ or (spec is not None and spec is not _FIRST_READ[path].spec):
+        mode = path.stat().st_mode
+        _FIRST_READ[path] = _ReadFile(spec, b"" if stat.S_ISDIR(mode) else path.read_bytes(), mode)
+    return _FIRST_READ[path]
 
 
 def _packages(sources: dict[str, Path]) -> dict[Path, Path]:
@@ -246,17 +258,48 @@ def _with_data(sources: dict[str, Path], limit_bytes: int) -> dict[str, Path]:
 @cache
 def _package_files(package: Path, are_modules: bool, limit_bytes: int) -> list[Path]:
     """List a package's modules or data once, so that files that the program writes there later make no new archive."""
-    found = []
-    size_bytes = 0
-    for directory, folders, names in os.walk(package):
-        folders[:] = [name for name in folders if name[0] != "." and name not in ("__pycache__", *_INSTALLED)]
-        for path in (Path(directory, name) for name in names if name[0] != "." and name.endswith(".py") == are_modules):
-            if path.is_file() and os.access(path, os.R_OK):
-                found.append(path)
-                size_bytes += path.stat().st_size
-        if size_bytes > limit_bytes:
-            if not are_modules:
-                text = f"the data files in {package} are not sent: they have more than {limit_bytes} bytes"
-                warnings.warn(f"{text}; move the large files out of the package", stacklevel=1)
-            return []
-    return found
+    files, has_all = _list_package(package, are_modules, limit_bytes, follows_folders=True)
+    if not has_all:  # a link may lead to a data set, which must not keep the package's own files at home
+        files, has_all = _list_package(package, are_modules, limit_bytes, follows_folders=False)
+    if not has_all and not are_modules:
+        text = f"they have more than {limit_bytes} bytes, or are more than {MAX_PACKAGE_ENTRIES:,}"
+        _warn(f"the data files in {package} are not sent: {text}; move the large files out of the package")
+    return files
+
+
+def _list_package(package: Path, are_modules: bool, limit_bytes: int, follows_folders: bool) -> tuple[list[Path], bool]:
+    """Return the files and folders and True, or none and False if they exceed a limit. Names what it leaves out."""
+    from mesos_actor.features.results.shell.listing import Listing  # many programs have no package
+
+    links = []
+
+    def skips(child: os.DirEntry[str]) -> bool:
+        if child.name[0] == "." or child.name in ("__pycache__", *_INSTALLED) or not os.access(child, os.R_OK):
+            return True
+        if not child.is_dir():
+            return child.name.endswith(".py") != are_modules
+        if child.is_symlink() and not follows_folders:
+            links.append(os.path.relpath(child, package.resolve()))
+            return True
+        return False
+
+    try:
+        listing = Listing(str(package), str(package), MAX_PACKAGE_ENTRIES, skips=skips, keeps_links=False)
+    except InvalidInput:
+        if follows_folders:
+            return [], False  # links form a loop
+        raise
+
+    size_bytes = sum(entry.found.st_size for entry in listing.entries if stat.S_ISREG(entry.found.st_mode))
+    if size_bytes > limit_bytes or len(listing.entries) > MAX_PACKAGE_ENTRIES:
+        return [], False
+
+    for omission, names in listing.left_out.items():
+        _warn(f"files in {package} are not sent, {omission.value}: {', '.join(sorted(names))}")
+    if links and not are_modules:
+        _warn(f"links in {package} are not sent, because they lead to too much: {', '.join(sorted(links))}")
+    return [package / entry.name for entry in listing.entries], True
+
+
+def _warn(text: str) -> None:
+    warnings.warn(text, stacklevel=1)

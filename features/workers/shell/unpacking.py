@@ -9,6 +9,8 @@ from mesos_actor.features.workers.environment import MODULES_FILE
 
 MODULES_DIRECTORY = "modules"
 """The directory of the program's own modules in a worker's sandbox."""
+_KEPT_MODE = 0o775
+"""The mode bits that a file keeps, as in a workdir."""
 
 
 def unpack_modules(sandbox: Path) -> Path | None:
@@ -17,6 +19,9 @@ def unpack_modules(sandbox: Path) -> Path | None:
     archive = sandbox / MODULES_FILE
     if archive.exists():
         with zipfile.ZipFile(archive) as opened:
-            opened.extractall(directory)
+            for member in opened.infolist():
+                path = Path(opened.extract(member, directory))
+                if not member.is_dir() and (mode := member.external_attr >> 16 & _KEPT_MODE):  # zipfile sets none
+                    path.chmod(mode)
         archive.unlink()
     return directory if directory.exists() else None

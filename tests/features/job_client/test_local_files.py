@@ -10,12 +10,14 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.job_client.shell.local_files import pack_local_file, with_local_files
+from mesos_actor.features.job_client.shell.local_files import with_local_files
+from mesos_actor.features.job_client.shell.sent_files import SentFile
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.isolation.pipeline.fetch import fetch
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Volume
+from mesos_actor.transport.security import create_client_key
 
 
 @pytest.fixture(autouse=True)
@@ -48,42 +50,37 @@ def test_files_and_directories_arrive_as_they_were(tmp_path: Path) -> None:
     assert (sandbox / "project" / "link").readlink() == Path("run.sh")
 
 
-def test_links_that_lead_out_arrive_as_what_they_lead_to(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """And all others as links, though they may be written by a path that means nothing elsewhere."""
-    for directory in ("project/.venv/bin", "shared/deep", "sandbox"):
-        (tmp_path / directory).mkdir(parents=True)
-    (tmp_path / "shared" / "python").write_text("#!/bin/sh\n")
-    (tmp_path / "shared" / "python").chmod(0o755)
-    (tmp_path / "shared" / "deep" / "near").symlink_to("../python")
-    (tmp_path / "project" / "main.py").write_text("main")
-    project = tmp_path / "project"
-    (project / ".venv" / "bin" / "python").symlink_to(tmp_path / "shared" / "python")
-    (project / ".venv" / "main").symlink_to(project / "main.py")
-    (project / "data").symlink_to("../shared")
-    (project / ".#lock").symlink_to("somebody@host.1234")
-    (project / "ring").symlink_to("ring")
+def test_the_user_is_told_how_the_copy_of_a_directory_differs(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    for directory in ("project", "shared", "plain"):
+        (tmp_path / directory).mkdir()
+    (tmp_path / "project/.env").touch()
+    (tmp_path / "project/data").symlink_to("../shared")
 
-    (group,) = batch_spec(with_local_files(spec("project"))).task
-    fetch(group.to_command().uris, str(tmp_path / "sandbox"), threading.Event())
-    there = tmp_path / "sandbox" / "project"
+    with_local_files(spec("project", "plain"))
 
-    assert os.access(there / ".venv" / "bin" / "python", os.X_OK)
-    assert not (there / ".venv" / "bin" / "python").is_symlink()
-    assert (there / "data" / "deep" / "near").read_text() == "#!/bin/sh\n"
-    assert (there / ".venv" / "main").readlink() == Path("../main.py")
-    assert (there / ".#lock").readlink() == Path("somebody@host.1234")
-    assert (there / "ring").readlink() == Path("ring")
-    assert f"so its copy also holds '{tmp_path}/shared/python', '{tmp_path}/shared'" in caplog.text
+    assert caplog.messages == [
+        f"uris: 'project': 0 B in 0 files; links lead out of it, so its copy also holds '{tmp_path}/shared'; "
+        "left out, because they are private and untracked: '.env'"
+    ]
 
 
-def test_the_same_content_is_the_same_text(tmp_path: Path) -> None:
-    """Or an unchanged service would be replaced at each `apply`."""
+@pytest.mark.parametrize(
+    ("job", "is_service"),
+    [
+        ({"shell": "run", "uris": ["a"]}, True),
+        ({"service": [{"sidecar": [{"uris": ["a"]}]}]}, True),
+        ({"container": {"image": "app", "volumes": ["./a:/a"]}}, True),
+        (spec("a"), False),
+    ],
+)
+def test_a_touch_changes_a_batch_but_no_service(tmp_path: Path, job: Any, is_service: bool) -> None:
+    """An unchanged service must not be replaced at each `apply`."""
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / "file").write_text("x")
-    before = with_local_files(spec("a"))
+    before = with_local_files(job, ".")
     os.utime(tmp_path / "a" / "file", (1, 1))
 
-    assert with_local_files(spec("a")) == before
+    assert (with_local_files(job, ".") == before) == is_service
 
 
 @pytest.mark.parametrize(
@@ -92,17 +89,13 @@ def test_the_same_content_is_the_same_text(tmp_path: Path) -> None:
         ("missing", "'missing': No such file or directory: missing; a relative path names a file of this host"),
         ("pipe", "'pipe' is neither a file nor a directory"),
         ("\udce9.txt", "is not valid Unicode text; write it in UTF-8"),
-        ("loop", "the link './up/out' leads to a directory that it is in"),
-        ("lost", "the link './out' leads to '/nowhere', which is missing"),
-        ("device", "'./out' in it is neither a file, a directory nor a link"),
+        ("keys/client.key", "is a secret key, which your whole team could read"),
     ],
 )
 def test_files_that_cannot_be_sent_are_refused_locally(tmp_path: Path, uri: str, text: str) -> None:
     os.mkfifo(tmp_path / "pipe")
     (tmp_path / "\udce9.txt").touch()  # a name in Latin-1
-    for name, to in {"loop/up": "../..", "lost": "/nowhere", "device": os.devnull}.items():
-        (tmp_path / name).mkdir(parents=True)
-        (tmp_path / name / "out").symlink_to(to)
+    create_client_key(tmp_path / "keys")
 
     with pytest.raises(InvalidInput, match=text):
         batch_spec(with_local_files(spec(uri)))
@@ -158,10 +151,10 @@ def test_sent_volumes_may_have_the_same_base_name(tmp_path: Path, monkeypatch: p
     assert [sent[volume.host_path] for volume in command.container.volumes] == [b"x", b"y", b"y"]
 
 
-@pytest.mark.parametrize(("path", "text"), [("tree/.git/pack", "more than 1 MiB"), ("tree", "most is '.git'")])
+@pytest.mark.parametrize(("path", "text"), [("tree/.git/pack", "more than 1 MiB"), ("tree", "files are '.git/pack'")])
 def test_what_is_above_the_limit_is_refused(tmp_path: Path, path: str, text: str) -> None:
     (tmp_path / "tree" / ".git").mkdir(parents=True)
     (tmp_path / "tree" / ".git" / "pack").write_bytes(os.urandom((1 << 20) + 1))
 
     with pytest.raises(InvalidInput, match=text):
-        pack_local_file(path, io.BytesIO(), max_bytes=1 << 20)
+        SentFile(path).pack(io.BytesIO(), max_bytes=1 << 20)

@@ -11,8 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.features.workers.environment import MODULES_FILE
 from mesos_actor.features.workers.shell import modules as call_modules
 from mesos_actor.features.workers.shell.modules import OwnModules
+from mesos_actor.features.workers.shell.unpacking import unpack_modules
 from mesos_actor.protocol.errors import InvalidInput
 
 
@@ -49,7 +51,7 @@ def module(name: str, path: Path) -> types.ModuleType:
 
 def names(own: OwnModules) -> list[str]:
     content, _ = own.archive()
-    return zipfile.ZipFile(io.BytesIO(content)).namelist()
+    return [entry.filename for entry in zipfile.ZipFile(io.BytesIO(content)).infolist() if not entry.is_dir()]
 
 
 def test_what_the_script_imports_from_beside_it_travels(program: Path) -> None:
@@ -78,6 +80,38 @@ def test_a_package_travels_by_its_name_and_with_its_data(program: Path, monkeypa
     monkeypatch.setitem(sys.modules, "units", module("units", package / "__init__.py"))
 
     assert [name for name in names(OwnModules()) if "units" in name] == ["units/__init__.py", "units/inch.txt"]
+
+
+def test_a_package_keeps_its_programs_and_folders_but_not_what_is_private(
+    program: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    package = program / "package"
+    (package / "results").mkdir()
+    (package / "tables").symlink_to(tmp_path_factory.mktemp("tables", numbered=False))
+    for name, mode in {"tool.sh": 0o755, "password.txt": 0o600, "tables/a.csv": 0o644}.items():
+        (package / name).touch(mode)
+    for directory in (package, package / "tables"):
+        directory.chmod(0o755)
+    sandbox = tmp_path_factory.mktemp("sandbox")
+
+    with pytest.warns(UserWarning, match="private and untracked: password.txt"):
+        (sandbox / MODULES_FILE).write_bytes(OwnModules().archive()[0])
+    copy = unpack_modules(sandbox) / "package"
+
+    assert (copy / "tool.sh").stat().st_mode == (package / "tool.sh").stat().st_mode
+    assert (copy / "results").is_dir()
+    assert (copy / "tables/a.csv").is_file()
+    assert not (copy / "password.txt").exists()
+
+
+def test_a_link_to_a_data_set_is_named_and_the_packages_own_data_travels(program: Path) -> None:
+    (program / "set").mkdir()
+    (program / "set/large").write_bytes(bytes(call_modules.MAX_DATA_BYTES))
+    (program / "package/set").symlink_to("../set")
+    (program / "package/small.txt").write_text("x")
+
+    with pytest.warns(UserWarning, match="because they lead to too much: set"):
+        assert [name for name in names(OwnModules()) if not name.endswith(".py")] == ["package/small.txt"]
 
 
 def test_a_program_without_modules_of_its_own_sends_none(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:

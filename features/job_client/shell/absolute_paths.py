@@ -1,0 +1,67 @@
+"""Refuses a command that names a file of its workdir by the absolute path, as `train.py "$PWD/data"` does.
+
+The task has that file in its copy, under another path. Under the given path it would find nothing, or another checkout.
+A path of what the copy lacks is left alone: it may mean an ignored data set on storage that the hosts share.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from mesos_actor.features.jobs.specs.fields import tables_in
+from mesos_actor.features.results.shell.packing import Folder
+from mesos_actor.protocol.errors import InvalidInput
+
+_END = r"""\s'"<>|&;()`:,"""
+"""The characters that may end a path inside a shell line, or in a list of paths."""
+
+
+def refuse_paths_into_workdirs(job: Mapping[str, Any], folders: Mapping[str, Folder]) -> None:
+    """Raise InvalidInput for such a path. `job` has been checked, and `folders` has its workdirs by their paths."""
+    for table in tables_in(job):
+        workdir = table.get("workdir", "")
+        if workdir not in folders or table.get("container", {}).get("image"):  # an image has paths of its own
+            continue
+
+        tops = sorted(_spellings_of(workdir), key=len, reverse=True)
+        pattern = re.compile(rf"(?:^|[={_END}])(?:-[A-Za-z])?({'|'.join(map(re.escape, tops))})(?![^/{_END}])")
+        for key, text in _texts_of(table) if tops else ():
+            for found in pattern.finditer(text):
+                name = _name_in_copy(text[found.end() :], folders[workdir])
+                if name:
+                    relative = os.path.relpath(f"/{name}", f"/{table.get('cwd', '')}")
+                    raise InvalidInput(
+                        f"{key}: {os.path.normpath(f'{found[1]}/{name}')!r} is in the workdir, and the task gets a "
+                        f"copy of that under another path; write {relative!r}, or use cwd in place of workdir if the "
+                        "hosts share this folder"
+                    )
+
+
+def _spellings_of(workdir: str) -> set[str]:
+    """The shell's `$PWD` may lead through a link."""
+    real = os.path.realpath(workdir)
+    by_shell = os.path.normpath(os.path.join(os.environ.get("PWD", ""), workdir))  # noqa: PTH118 - it joins texts
+    paths = {real, os.path.abspath(workdir), by_shell}  # noqa: PTH100 - a link keeps its name
+    return {path for path in paths if path.startswith("/") and path != "/" and os.path.realpath(path) == real}
+
+
+def _texts_of(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    yield "shell", table.get("shell", "")
+    for key in ("command", "each"):
+        yield from ((key, text) for text in table.get(key, ()) if isinstance(text, str))
+    yield from ((f"env.{name}", str(value)) for name, value in table.get("env", {}).items())
+
+
+def _name_in_copy(rest: str, folder: Folder) -> str:
+    """Return the entry of the copy that a text begins with, or `.` for the top; empty if it names none."""
+    word = re.split(f"[{_END}]", rest, maxsplit=1)[0]
+    for path in (rest, word):  # a word of a command may have spaces
+        # Of a pattern, the directory before its first wildcard or placeholder is known.
+        fixed = re.sub(r"[^/]*[*?\[{$].*", "", path)
+        name = os.path.normpath(f"./{fixed}")
+        if name == "." or name in folder.names:
+            return name
+    return ""

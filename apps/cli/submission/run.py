@@ -27,7 +27,13 @@ from mesos_actor.apps.cli.submission.task_options import (
     with_task_options,
     without_spec_location,
 )
-from mesos_actor.apps.cli.submission.task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput, is_output_collected
+from mesos_actor.apps.cli.submission.task_streams import (
+    SHOW_AGAIN_S,
+    TaskInput,
+    TaskOutput,
+    are_outputs_joined,
+    is_output_collected,
+)
 from mesos_actor.apps.terminal.cells import duration
 from mesos_actor.features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
 from mesos_actor.features.commands.results import CommandLocation, CommandState
@@ -55,7 +61,7 @@ from mesos_actor.runtime.session import run
 
 if TYPE_CHECKING:
     from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal
-    from mesos_actor.features.job_client.shell.output_files import AttemptOutput
+    from mesos_actor.features.job_client.shell.fetching import AttemptOutput
     from mesos_actor.protocol.messages.questions import QueryResult
     from mesos_actor.protocol.rows.queue import QueueRow
     from mesos_actor.protocol.rows.tasks import LocatedTask
@@ -160,15 +166,22 @@ class Foreground(InstanceScheduler):
         #: For each instance whose output is not complete: its files by name and task, and its tasks that were shown.
         self._files: dict[int, dict[str, dict[TaskId, _SavedFile]]] = {}
         self._shown_tasks: dict[int, list[TaskId]] = {}
-        #: The files of --output-file that finished tasks have left.
+        #: The files of --output-file that the instances' last attempts have left.
         self.declared: list[AttemptOutput] = []
         self._first_launch_s = 0.0
         self._last_words_end_s = 0.0
-        if self.task_spec.stdout == self.task_spec.stderr not in ("", DISCARD):
+        if self._has_one_output():
             joined = OutputFile(("stdout", "stderr"), "/", name="", marker="", receipt="")
             self.group.command = replace(self.group.command, output_files=(joined,))
         if self._is_pipe():
             self.group.command = replace(self.group.command, output=OutputLimit(is_attached=True))
+
+    def _has_one_output(self) -> bool:
+        """Whether both streams end in one place. The task then gets one file for both, which keeps their order."""
+        name = self.task_spec.stdout
+        if name != self.task_spec.stderr or name == DISCARD:
+            return False
+        return bool(name) or are_outputs_joined()
 
     def _is_pipe(self) -> bool:
         """Whether all output is read while the tasks run, and none may be lost. A terminal is no pipe."""
@@ -301,9 +314,9 @@ class Foreground(InstanceScheduler):
             _tell(f"{location.task_id} on {location.hostname}")
 
     def instance_ended(self, instance: Instance, record: InstanceRecord, why: str) -> None:
-        if record.state == "done":
-            _, index = instance
-            self._expect_output(index, self._attempt_of(instance))
+        _, index = instance
+        if record.state == "done" or (record.state == "failed" and instance in self.runs):
+            self._expect_output(index, self._attempt_of(instance), has_finished=record.state == "done")
         super().instance_ended(instance, record, why)
 
         if not self.follows and not self.group.given_up and self.now_s - self._told_s >= PROGRESS_S:
@@ -325,14 +338,14 @@ class Foreground(InstanceScheduler):
 
     # -- output -----------------------------------------------------------------------------------------------------
 
-    def _expect_output(self, index: int, attempt: Attempt) -> None:
-        """Note what a finished attempt has left in its sandbox."""
+    def _expect_output(self, index: int, attempt: Attempt, *, has_finished: bool) -> None:
+        """Note what an instance's last attempt has left in its sandbox."""
         location = attempt.location
-        if attempt.status is None:
+        if attempt.status is None and has_finished:
             self.output_lost = True
             _tell(f"{location.task_id} has finished, but its sandbox is not known; see: mesos-actor logs")
-        elif self.task_spec.output_files:
-            from mesos_actor.features.job_client.shell.output_files import declared_parts
+        elif attempt.status is not None and self.task_spec.output_files:
+            from mesos_actor.features.job_client.shell.fetching import declared_parts
 
             status = attempt.status
             task: LocatedTask = {
@@ -643,7 +656,7 @@ def _check_answered(batch: Foreground) -> None:
 def _fetch_declared_files(batch: Foreground, cluster: Connection) -> None:
     if not batch.declared or batch.left:
         return
-    from mesos_actor.features.job_client.shell.output_files import fetch_declared
+    from mesos_actor.features.job_client.shell.fetching import fetch_declared
 
     if batch.interrupted:  # the hint on how to run the rest leaves these instances out
         _tell("fetching the files of the finished instances; Ctrl-C leaves at once")

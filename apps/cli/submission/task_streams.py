@@ -38,6 +38,10 @@ _NOTHING = os.makedev(1, 3)
 """The device number of /dev/null."""
 
 
+def _is_nothing(file: os.stat_result) -> bool:
+    return stat.S_ISCHR(file.st_mode) and file.st_rdev == _NOTHING
+
+
 class TaskInput:
     """The reader of our standard input for the tasks of `run`. If it is closed or /dev/null, `here` is False and tasks
     get an empty input.
@@ -47,7 +51,7 @@ class TaskInput:
         self._descriptor = descriptor
         # sys.stdin is None if descriptor 0 was closed; the number may now refer to another file.
         found = os.fstat(descriptor) if sys.stdin is not None else None
-        self.here = found is not None and not (stat.S_ISCHR(found.st_mode) and found.st_rdev == _NOTHING)
+        self.here = found is not None and not _is_nothing(found)
         self.repeatable = found is not None and stat.S_ISREG(found.st_mode)
         self._begin_bytes = os.lseek(descriptor, 0, os.SEEK_CUR) if self.repeatable else 0
         self.typed = self.here and os.isatty(descriptor)
@@ -185,6 +189,13 @@ def _await_space(path: str, deadline_s: float) -> int:
 def is_output_collected() -> bool:
     """Whether our standard output is kept or processed, as by a pipe or a file, and not only shown or discarded."""
     return sys.stdout is not None and not stat.S_ISCHR(os.fstat(1).st_mode)
+
+
+def are_outputs_joined() -> bool:
+    """Whether our standard output and error go to one place where they can be read, as after `2>&1`."""
+    if sys.stdout is None or sys.stderr is None:
+        return False
+    return os.path.sameopenfile(1, 2) and not _is_nothing(os.fstat(1))
 
 
 class TaskOutput:

@@ -24,6 +24,7 @@ from mesos_actor.features.job_client.shell.partial_copies import (
     PACK_IT,
     Journal,
     PartialFile,
+    PutInPlace,
     check_name,
     check_replaceable,
     is_unfinished_copy,
@@ -65,7 +66,9 @@ def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bo
     )
 
 
-async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False) -> Path:
+async def copy_out(
+    sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False, put_in_place: PutInPlace = os.replace
+) -> Path:
     """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Return the path of the copy.
 
     Within a tree, links, special files and what `name_error` refuses are skipped with a notice. Goes on where an
@@ -79,25 +82,30 @@ async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exa
             target /= Path(source).name
             check_name(target)
         if (whole := find_read_ahead(sandbox.container_id, source)) is not None:
-            write_whole(target, whole)
+            write_whole(target, whole, put_in_place)
         else:
             with activity(f"copying {source}") as shown:
-                await _Copy(sandbox, Progress(shown, source)).run(source, target)
+                await _Copy(sandbox, Progress(shown, source), put_in_place).run(source, target)
     except OSError as error:
         advice = "; make space, and repeat the command to go on" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
         raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}{advice}") from None
     return target
 
 
-async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path, mode: int) -> int:
+async def copy_files(
+    sandbox: SandboxClient, paths: Sequence[str], target: Path, mode: int, put_in_place: PutInPlace
+) -> int:
     """Copy files of a sandbox, one after the other, into `target`, which is replaced only once the copy is complete.
     Returns how many bytes are missing because the agent has rotated them away. Raises MesosActorError, OSError."""
     check_replaceable(target)
     with activity(f"copying {paths[0]}") as shown:
-        return await _copy_streams(sandbox, paths, PartialFile(Journal(), target, mode, ""), Progress(shown, paths[0]))
+        partial = PartialFile(Journal(), target, mode, "")
+        return await _copy_streams(sandbox, paths, partial, Progress(shown, paths[0]), put_in_place)
 
 
-async def _copy_streams(sandbox: SandboxClient, paths: Sequence[str], partial: PartialFile, progress: Progress) -> int:
+async def _copy_streams(
+    sandbox: SandboxClient, paths: Sequence[str], partial: PartialFile, progress: Progress, put_in_place: PutInPlace
+) -> int:
     def dropped(count: int) -> None:
         gaps.append(count)
         partial.set_resumable(is_resumable=False)
@@ -119,7 +127,7 @@ async def _copy_streams(sandbox: SandboxClient, paths: Sequence[str], partial: P
                 partial.write(piece)
                 progress.add(len(piece), time.monotonic())
             offset_bytes = 0
-        partial.finish()
+        partial.finish(put_in_place)
     except BaseException:
         partial.interrupt()
         raise
@@ -181,9 +189,10 @@ class _File:
 class _Copy:
     """One call of `copy_out`."""
 
-    def __init__(self, sandbox: SandboxClient, progress: Progress) -> None:
+    def __init__(self, sandbox: SandboxClient, progress: Progress, put_in_place: PutInPlace) -> None:
         self._sandbox = sandbox
         self._progress = progress
+        self._put_in_place = put_in_place
         self._journal = Journal()
         self._partial: PartialFile | None = None
         #: By path: the files of this round, and those among them that need another.
@@ -426,7 +435,9 @@ class _Copy:
 
     async def _copy_log(self, file: _File) -> None:
         try:
-            self._lost_bytes += await _copy_streams(self._sandbox, [file.path], self._begin(file), self._progress)
+            self._lost_bytes += await _copy_streams(
+                self._sandbox, [file.path], self._begin(file), self._progress, self._put_in_place
+            )
         except NotFound as error:
             self._skip(error)
 
@@ -438,7 +449,7 @@ class _Copy:
 
     def _finish(self) -> None:
         assert self._partial is not None
-        self._partial.finish()
+        self._partial.finish(self._put_in_place)
         self._partial = None
 
     def _discard(self) -> None:

@@ -19,17 +19,23 @@ import contextlib
 import filecmp
 import os
 import shutil
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import pairwise
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple, cast
-from unicodedata import normalize
 
 import msgspec
 
-from mesos_actor.features.job_client.shell.copying import copy_files, copy_out
 from mesos_actor.features.job_client.shell.deliveries import Deliveries
+from mesos_actor.features.job_client.shell.fetching import (
+    AttemptOutput,
+    Fetcher,
+    check_names,
+    declared_parts,
+    first_of,
+    may_overlap,
+    writing,
+)
 from mesos_actor.features.job_client.shell.kept_files import find_removals, report_fetched
 from mesos_actor.features.job_client.shell.output_plan import (
     MAX_LABEL_ITEMS_BYTES,
@@ -40,19 +46,11 @@ from mesos_actor.features.job_client.shell.output_plan import (
     read_task_id,
 )
 from mesos_actor.features.job_client.shell.partial_copies import (
-    PREFIX,
-    check_name,
     incomplete_origin,
-    marked_incomplete,
-    short_digest,
 )
 from mesos_actor.features.jobs.batch.attempts import may_have_written
 from mesos_actor.features.jobs.batch.order import PART_FINISHED
 from mesos_actor.features.jobs.batch.output_names import (
-    MAX_NAME_BYTES,
-    earlier_name,
-    file_name,
-    locate,
     name_values,
     output_files,
 )
@@ -61,13 +59,12 @@ from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.report.origin import rerun_command
 from mesos_actor.features.jobs.shell.lookup import read_log
-from mesos_actor.features.jobs.shell.tasks import JobTarget, read_hosts, tasks_of_attempt
+from mesos_actor.features.jobs.shell.tasks import JobTarget, tasks_of_attempt
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, instance_of, is_over
 from mesos_actor.protocol.direct_output import MAX_NOTE_BYTES, parse_note
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
-from mesos_actor.protocol.ids import Address, id_number, is_sidecar
-from mesos_actor.protocol.messages.containers import STREAMS
+from mesos_actor.protocol.ids import id_number, is_sidecar
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.messages.values import DirectOutput
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
@@ -90,81 +87,6 @@ FORGOTTEN = "its task has finished, but the cluster no longer has that task or i
 """The reason for a missing output file whose finished task the cluster no longer has."""
 
 
-class AttemptOutput(NamedTuple):
-    """One attempt's part of the output file `name` below `directory`: its `streams`, or the sandbox's `source`."""
-
-    task: LocatedTask
-    directory: str
-    name: str
-    receipt: str
-    streams: tuple[str, ...] = ()
-    source: str = ""
-
-    @property
-    def instance(self) -> str:
-        """`GROUP.INDEX`."""
-        return instance_of(self.task["task_id"])
-
-    @property
-    def origin(self) -> str:
-        """A text that distinguishes this part from those of all other tasks."""
-        return f"{self.task['framework_id']} {self.receipt}"
-
-    def sources(self) -> tuple[LocatedTask, Sequence[str]]:
-        """Return the task, and the paths in its sandbox."""
-        return self.task, self.streams or (self.source,)
-
-
-def declared_parts(
-    task: LocatedTask, fetched: list[tuple[str, str]], values: Mapping[str, str]
-) -> Iterator[AttemptOutput]:
-    """Yield the parts of a finished task for its group's `fetched_files`."""
-    for number, (source, target) in enumerate(fetched):
-        directory, name = locate(target, values)
-        receipt = f"{task['task_id']}.file-{number}"
-        yield AttemptOutput(task, directory, name, receipt, source=file_name(source, values))
-
-
-async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
-    """Fetch the files of `run --output-file`. Returns False, after a note for each, if some are missing."""
-    is_whole = True
-    silent = set[str]()
-    hosts = await read_hosts(client, {part.task["agent_id"] for part in parts})
-    addresses = {row["agent_id"]: row["address"] for row in hosts if row["state"] != "gone"}
-    for part in parts:
-        part.task["agent_address"] = addresses.get(part.task["agent_id"], Address(""))
-
-    async def fetch_part(part: AttemptOutput) -> None:
-        nonlocal is_whole
-        try:
-            path = Path(part.directory, part.name)
-            _check_names(path, Path(part.directory))
-            await _fetch_file(client, part, path, Path(part.directory), silent)
-        except MesosActorError as error:
-            await await_turn()
-            tell(f"{part.name} is missing: {error}")
-            is_whole = False
-
-    at_once = 1 if _may_overlap([Path(part.directory, part.name) for part in parts]) else TASKS_AT_ONCE
-    await fan_out_reads(client, parts, AttemptOutput.sources, fetch_part, at_once)
-    if is_whole:
-        await report_fetched(client, (part.task for part in parts))
-    return is_whole
-
-
-def _may_overlap(targets: Collection[Path]) -> bool:
-    """Whether two targets may be the same, or one within another, so that the order of their copies matters. A Mac
-    tells neither cases nor forms of Unicode apart."""
-    try:
-        folders = {folder: os.path.realpath(folder) for folder in {target.parent for target in targets}}
-    except ValueError:  # a NUL character, which the copy reports
-        return True
-    names = sorted(
-        normalize("NFD", f"{folders[target.parent].rstrip('/')}/{target.name}/").casefold() for target in targets
-    )
-    return any(later.startswith(earlier) for earlier, later in pairwise(names))
-
-
 def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submission], str]) -> str:
     """Submit a batch that names output files, and return its id. Prepares their directories, and says how the files get
     there. Raises InvalidInput, Unavailable, and MesosActorError if a directory cannot be written."""
@@ -178,7 +100,7 @@ def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submis
     markers = [directory / plan.marker for directory in plan.directories()]
     labels = submission.labels | {OUTPUT_LABEL: msgspec.json.encode(plan).decode()}
     marked = Submission("batch", submission.spec | {"output_marker": plan.marker}, labels)
-    with _writing(), contextlib.ExitStack() as opened, contextlib.ExitStack() as undo:
+    with writing(), contextlib.ExitStack() as opened, contextlib.ExitStack() as undo:
         batch_files = []
         for marker in markers:
             marker.mkdir(parents=True)
@@ -208,11 +130,7 @@ def tell_of_replaced_logs(spec: BatchSpec) -> None:
     """Name the existing files that tasks may replace by themselves, since no `wait` could say so afterwards."""
     paths = {path for group in spec.task for key, _, path in group.output_paths(group.name) if key != "output_files"}
     if existing := sorted(filter(os.path.isfile, paths)):
-        tell(f"the job's output will replace {_first_of(existing)}")
-
-
-def _first_of(texts: Sequence[str]) -> str:
-    return texts[0] + (f" (and {len(texts) - 1} more)" if len(texts) > 1 else "")
+        tell(f"the job's output will replace {first_of(existing)}")
 
 
 async def _claim_markers(client: Client, batch: JobRow) -> None:
@@ -221,18 +139,10 @@ async def _claim_markers(client: Client, batch: JobRow) -> None:
     plan = plan_of(batch)
     for marker in (directory / plan.marker for directory in plan.directories()):
         if _receipts(marker, "") is not None and (await client.query("access"))[0]["asker"] == batch["principal"]:
-            with _writing(), (marker / BATCH_FILE).open("r+b") as file:
+            with writing(), (marker / BATCH_FILE).open("r+b") as file:
                 _, newline, items = file.read().partition(b"\n")
                 file.seek(0)
                 file.write(batch["framework_id"].encode() + newline + items)
-
-
-@contextlib.contextmanager
-def _writing() -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise MesosActorError(f"{error.filename}: {error.strerror}; make that writable for the output files") from None
 
 
 class _BatchFiles:
@@ -275,8 +185,13 @@ class _BatchFiles:
                 self.unconfirmed = len({instance_of(task["task_id"]) for task in _find_unfinished(tasks)} - rerun)
             forgotten = _forgotten_parts(successes or (), self.plan, self.items, self.batch, tasks)
             self.forgotten = [part for part in forgotten if part.instance not in rerun]
+            # What a failed attempt has left must not replace the result of a success that the cluster has forgotten.
+            succeeded = {part.instance for part in forgotten}
+            self.parts = [
+                part for part in self.parts if part.is_promised or not (self.unconfirmed or part.instance in succeeded)
+            ]
             known = {instance_of(task["task_id"]) for task in tasks}
-            self.never_run = unknown - len({part.instance for part in forgotten} - known)
+            self.never_run = unknown - len(succeeded - known)
         return own | {part.instance for part in self.forgotten}
 
     def path_of(self, part: AttemptOutput) -> Path:
@@ -370,7 +285,7 @@ async def fetch(client: Client, attempts: Sequence[JobRow], output_dir: Path | N
     is_whole = True
     for files in found:
         if files.items is not None:
-            is_whole &= await _Fetcher(client, files, outdated).fetch()
+            is_whole &= await _BatchFetcher(client, files, outdated).fetch()
         # An earlier attempt has lost its marker, which held the names of its files, when all of them were delivered.
         elif is_over(files.batch) and (files is found[0] or output_dir is not None):
             is_whole = False
@@ -394,7 +309,7 @@ class _Outdated(NamedTuple):
     part: AttemptOutput
 
 
-class _Fetcher:
+class _BatchFetcher:
     """Fetches the files of one attempt, and collects what has failed."""
 
     def __init__(self, client: Client, files: _BatchFiles, outdated: Mapping[Path, list[_Outdated]]) -> None:
@@ -403,10 +318,9 @@ class _Fetcher:
         self._outdated = outdated
         self._has_ended = is_over(files.batch)
         self._number = id_number(files.batch["framework_id"])
-        self._silent_agents: set[str] = set()
+        self._fetcher = Fetcher(client)
         self._problems: list[str] = []
         self._has_lost_results = False
-        self._replaced: list[str] = []
         #: The directories that lack files, and in which this user may not have them written.
         self._undelivered: set[str] = set()
 
@@ -415,14 +329,15 @@ class _Fetcher:
         files = self._files
         self._check_forgotten()
         targets = files.by_path(files.parts)
-        at_once = 1 if _may_overlap(targets) else TASKS_AT_ONCE
+        at_once = 1 if may_overlap(targets) else TASKS_AT_ONCE
         due = [parts for parts in targets.values() if not self._needs_nothing(parts[-1])]
         if due and at_once == 1:  # one copy may change what another has delivered
             due = list(targets.values())
-        await fan_out_reads(self._client, due, lambda parts: parts[-1].sources(), self._fetch_target, at_once)
+        try:
+            await fan_out_reads(self._client, due, lambda parts: parts[-1].sources(), self._fetch_target, at_once)
+        finally:
+            self._fetcher.report(f"job {self._number}")
 
-        if self._replaced:
-            tell(f"the output of job {self._number} has replaced {_first_of(sorted(self._replaced))}")
         if not self._has_ended:
             return True
         self._tell_of_missing()
@@ -443,7 +358,8 @@ class _Fetcher:
                 await self._fetch_copy(files.path_of(last), last, files.output_dir)
         except MesosActorError as error:
             await await_turn()
-            self._add_problem(last, error)
+            if not self._fetcher.excuse(last, error):
+                self._add_problem(last, error)
 
     def _needs_nothing(self, part: AttemptOutput) -> bool:
         """Whether the part need not be fetched. While the batch runs, this is asked again and again, so what was
@@ -475,7 +391,7 @@ class _Fetcher:
             )
 
     async def _fetch_in_place(self, path: Path, parts: list[AttemptOutput]) -> None:
-        last = parts[-1]
+        *earlier, last = parts
         directory = Path(last.directory)
         if self._files.receipts[directory] is None:
             is_due = self._has_ended and last.task["state"] == TaskState.FINISHED
@@ -483,70 +399,30 @@ class _Fetcher:
                 self._undelivered.add(last.directory)
             return
 
-        _check_names(path, directory)
-        _make_parent(path, directory)
-        if path.is_file() and not path.is_symlink():
-            await self._replace_file(path, parts)
-        else:
-            is_merged = path.is_dir() and _incomplete_origin(path) != last.origin
-            await self._fetch_to(path, last, directory)
-            if is_merged:
-                self._replaced.append(f"any files of the same names in {path}")
+        def is_earlier_attempts() -> bool:
+            if any(map(self._files.has_receipt, earlier)):
+                return True
+            return any(files.is_here(part) for files, part in self._outdated.get(path, ()))
 
+        await self._fetcher.deliver(last, is_earlier_attempts)
         self._files.deliveries.record(last.origin, path)
         receipt = directory / self._files.plan.marker / last.receipt
-        with _writing(), contextlib.suppress(FileNotFoundError, FileExistsError):  # another `wait` was first
+        with writing(), contextlib.suppress(FileNotFoundError, FileExistsError):  # another `wait` was first
             receipt.touch(exist_ok=False)
-
-    async def _replace_file(self, path: Path, parts: list[AttemptOutput]) -> None:
-        """Put the last part in place of a file. If they differ, that file is kept under a hidden name."""
-        *earlier, last = parts
-        fetched = path.with_name(f"{PREFIX}{short_digest(path.name)}.new")  # fixed, so that a copy can be resumed
-        with _writing():
-            fetched.unlink(missing_ok=True)
-            try:
-                await _fetch_file(
-                    self._client, last, fetched, Path(last.directory), self._silent_agents, path.stat().st_mode
-                )
-            finally:  # a log with a gap is an error, and is delivered all the same
-                if fetched.is_file() and _contains(path, fetched):
-                    fetched.unlink()
-                elif fetched.exists():
-                    self._set_aside(path, last, is_own=any(map(self._files.has_receipt, earlier)))
-                    fetched.replace(path)
-
-    def _set_aside(self, path: Path, newest: AttemptOutput, *, is_own: bool) -> None:
-        if is_own or any(files.is_here(part) for files, part in self._outdated.get(path, ())):
-            path.replace(path.with_name(earlier_name(path.name, newest.receipt)))
-        else:
-            # The name keeps its ending, so that a pattern such as `*.pt` in .gitignore still covers the file.
-            name = os.fsdecode(os.fsencode(f".replaced.{path.name}")[:MAX_NAME_BYTES])
-            loss = " in place of an older file" if os.path.lexists(path.with_name(name)) else ""
-            path.replace(path.with_name(name))
-            self._replaced.append(f"{path}, which is kept as {name}{loss}")
 
     async def _fetch_copy(self, path: Path, part: AttemptOutput, output_dir: Path) -> None:
         """Fetch a part into `output_dir`. The job's owner has chosen the names, so no file is replaced unless it is
         this job's own.
         """
-        _check_names(path, output_dir)
+        check_names(path, output_dir)
         if os.path.lexists(path) and _incomplete_origin(path) != part.origin:
             if not self._has_ended or await self._has_content(path, part, output_dir):
                 return
             if not await self._is_outdated(path, output_dir):
                 raise MesosActorError("another file has this name; remove that file, or choose another --output-dir")
 
-        await self._fetch_to(path, part, output_dir)
+        await self._fetcher.copy(part, path, output_dir)
         self._files.deliveries.record(part.origin, path)
-
-    async def _fetch_to(self, path: Path, part: AttemptOutput, within: Path) -> None:
-        if not part.source:
-            await _fetch_file(self._client, part, path, within, self._silent_agents)
-            return
-
-        _make_parent(path, within)
-        with _writing(), marked_incomplete(path, part.origin):  # a declared file may be a folder
-            await _fetch_file(self._client, part, path, within, self._silent_agents)
 
     async def _is_outdated(self, path: Path, output_dir: Path) -> bool:
         for files, part in self._outdated.get(path, ()):
@@ -560,9 +436,9 @@ class _Fetcher:
     async def _has_content(self, path: Path, part: AttemptOutput, scratch_directory: Path | None) -> bool:
         """Compare a file with a copy that is made in `scratch_directory`, or else among the temporary files. Raises
         MesosActorError if it cannot be compared."""
-        with _writing(), TemporaryDirectory(prefix=".", dir=scratch_directory) as folder:
+        with writing(), TemporaryDirectory(prefix=".", dir=scratch_directory) as folder:
             fetched = Path(folder, "fetched")
-            await _fetch_file(self._client, part, fetched, Path(folder), self._silent_agents)
+            await self._fetcher.copy(part, fetched, Path(folder))
             is_equal = _contains(path, fetched)
         if is_equal:
             self._files.deliveries.record(part.origin, path)
@@ -579,20 +455,20 @@ class _Fetcher:
         advice = "if that cause can be mended, repeat `wait` afterwards"
         if self._has_lost_results:
             advice = f"to run those instances: {rerun_command(self._files.batch)}"
-        tell(f"output of job {self._number} is missing: {_first_of(self._problems)}; {advice}")
+        tell(f"output of job {self._number} is missing: {first_of(self._problems)}; {advice}")
 
     async def _remove_markers(self) -> None:
         files = self._files
         markers = [path / files.plan.marker for path, receipts in files.receipts.items() if receipts is not None]
         for marker in markers:
-            with _writing(), contextlib.suppress(FileNotFoundError):
+            with writing(), contextlib.suppress(FileNotFoundError):
                 shutil.rmtree(marker.rename(f"{marker}.done"))  # so that no other `wait` sees a part of the receipts
         if len(markers) == len(files.receipts):
             await report_fetched(self._client, (part.task for part in (*files.parts, *files.outdated)))
 
 
 def _incomplete_origin(path: Path) -> str:
-    with _writing():
+    with writing():
         return incomplete_origin(path)
 
 
@@ -757,7 +633,12 @@ def _parts_of(plan: OutputPlan, items: Items, batch: JobRow, tasks: list[TaskRow
                 found.append((place.attempt, part))
 
     unknown = sum(max(0, plan.groups[group].sure_instances - len(indexes)) for group, indexes in seen.items())
-    return [part for _, part in sorted(found, key=lambda item: item[0])], unknown
+    parts = [part for _, part in sorted(found, key=lambda item: item[0])]
+
+    # What a failed attempt has left counts only if no other attempt has finished, or has failed later.
+    finished = {part.instance for part in parts if part.task["state"] == TaskState.FINISHED}
+    last_tasks = {part.instance: part.task for part in parts if part.source and part.instance not in finished}
+    return [part for part in parts if part.is_promised or last_tasks.get(part.instance) is part.task], unknown
 
 
 def _task_parts(plan: OutputPlan, task: LocatedTask, values: Mapping[str, str]) -> Iterator[AttemptOutput]:
@@ -765,8 +646,7 @@ def _task_parts(plan: OutputPlan, task: LocatedTask, values: Mapping[str, str]) 
     patterns = plan.groups[group]
     for file in output_files(patterns.stdout, patterns.stderr, plan.marker, values):
         yield AttemptOutput(task, file.directory, file.name, file.receipt, file.streams)
-    if task["state"] == "FINISHED":
-        yield from declared_parts(task, plan.fetched.get(group, []), values)
+    yield from declared_parts(task, plan.fetched.get(group, []), values)
 
 
 def _receipts(marker: Path, framework_id: str) -> set[str] | None:
@@ -777,52 +657,3 @@ def _receipts(marker: Path, framework_id: str) -> set[str] | None:
         return names if is_own and (marker / BATCH_FILE).read_bytes().split(b"\n")[0] == framework_id.encode() else None
     except OSError:
         return None
-
-
-def _ended_s(task: LocatedTask) -> float:
-    return int(task["updated_us"]) / 1e6
-
-
-def _check_names(path: Path, within: Path) -> None:
-    """Raise MesosActorError if a name on the way from `within` to `path` is refused."""
-    for place in (path, *path.parents):
-        if place != within and place.is_relative_to(within):
-            check_name(place)
-
-
-def _make_parent(path: Path, within: Path) -> None:
-    with _writing():
-        if (
-            "\0" in str(path)
-            or path.name == ".."
-            or not Path(os.path.realpath(path.parent)).is_relative_to(os.path.realpath(within))
-        ):
-            raise MesosActorError(f"it is not below {within}; remove the link, or see: mesos-actor logs")
-        path.parent.mkdir(parents=True, exist_ok=True)
-
-
-async def _fetch_file(
-    client: Client, part: AttemptOutput, path: Path, within: Path, silent: set[str], mode: int = 0o666
-) -> None:
-    """Copy a part to `path`, which must be below `within`. `silent` collects the agents that do not answer, so that
-    each is waited for once. Raises MesosActorError."""
-    task = part.task
-    lost_bytes = 0
-    if task["agent_id"] in silent:
-        raise Unavailable(f"the agent on {task['hostname']} does not answer")
-    _make_parent(path, within)
-    with _writing():
-        if path.is_symlink():
-            raise MesosActorError("the target is a link; remove the link")
-        mode = path.stat().st_mode if path.is_file() else mode
-        try:
-            if part.source and part.source not in STREAMS:
-                await copy_out(SandboxClient(client, task), part.source, str(path), is_exact=True)
-            else:
-                lost_bytes = await copy_files(SandboxClient(client, task), part.streams or [part.source], path, mode)
-        except Unavailable:
-            silent.add(task["agent_id"])
-            raise
-        os.utime(path, (_ended_s(task), _ended_s(task)))
-    if lost_bytes:
-        raise MesosActorError(f"{lost_bytes:,} of its bytes exceeded the output limit, or the task's `disk`")

@@ -14,7 +14,7 @@ import fcntl
 import hashlib
 import os
 import stat
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
@@ -26,6 +26,8 @@ PREFIX = ".mesos-actor-"
 """The reserved prefix of the hidden files that a copy makes."""
 PACK_IT = "to get it all the same, let the task pack it with tar"
 """The advice for a file from the cluster whose name is refused."""
+PutInPlace = Callable[[Path, Path], object]
+"""A function that gives a complete copy its name, like `os.replace`. Raises OSError."""
 _BESIDE_HEAD = ("refs", "commondir")
 _FLAGS = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
 
@@ -213,13 +215,13 @@ def _partial_path(target: Path, key: str) -> Path:
     return target.with_name(f"{PREFIX}{key}.part")
 
 
-def write_whole(target: Path, file: WholeFile) -> None:
+def write_whole(target: Path, file: WholeFile, put_in_place: PutInPlace) -> None:
     """Replace `target` with a file that has arrived in one piece. Raises MesosActorError, OSError."""
     check_replaceable(target)
     partial = PartialFile(Journal(), target, file.mode, "")
     try:
         partial.write(file.data)
-        partial.finish()
+        partial.finish(put_in_place)
     except BaseException:
         partial.discard()
         raise
@@ -269,13 +271,13 @@ class PartialFile:
             return answer.digest == hashlib.sha256(data).hexdigest()
         return answer.data == data
 
-    def finish(self) -> None:
+    def finish(self, put_in_place: PutInPlace) -> None:
         """Replace the target."""
         about = os.fstat(self._file.fileno())
         if self._mode & 0o600 != 0o600:
             os.fchmod(self._file.fileno(), about.st_mode & self._mode)
         self._file.close()  # a network file system reports a full disk only now
-        self._path.replace(self._target)
+        put_in_place(self._path, self._target)
         self._journal.record(self._key, _finished_state(self._origin, about))
 
     def discard(self) -> None:

@@ -12,7 +12,7 @@ from typing import Any, cast
 
 import pytest
 
-from mesos_actor.features.job_client.shell import output_files
+from mesos_actor.features.job_client.shell import fetching, output_files
 from mesos_actor.features.jobs.summary import AGAIN_LABEL
 from mesos_actor.isolation.launcher.output_note import describe_file
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
@@ -46,7 +46,7 @@ class Cluster:
         self.earlier_tasks: list[JsonObject] = []
         self.marker.mkdir(parents=True)
         (self.marker / "batch").write_text("f")
-        monkeypatch.setattr(output_files, "copy_files", self.copy)
+        monkeypatch.setattr(fetching, "copy_files", self.copy)
 
     async def query(self, what: str, match: object = None) -> list[JsonObject]:
         if match == {"framework_id": "before"}:
@@ -63,12 +63,14 @@ class Cluster:
         held = {"cpus_milli": 0, "mem_bytes": 0, "gpus_milli": 0}
         return [row | held | {"run_id": "c", "seen_us": row["updated_us"]} for row in self.forgotten], ""
 
-    async def copy(self, sandbox: Any, paths: object, target: Path, mode: int) -> int:
+    async def copy(self, sandbox: Any, paths: object, target: Path, mode: int, put_in_place: Any) -> int:
         self.copied.append(sandbox.task_id)
         if not self.answers:
             raise Unavailable("the agent did not answer")
-        target.write_text(sandbox.task_id)
-        target.chmod(mode & 0o777)
+        new = target.with_name(".new")
+        new.write_text(sandbox.task_id)
+        new.chmod(mode & 0o777)
+        put_in_place(new, target)
         return self.lost_bytes
 
     def fetch(self, pattern: str = "%a", count: int = 1, framework_id: str = "f", to: Path | None = None) -> bool:
@@ -119,14 +121,14 @@ def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, caplog:
 def test_a_result_is_fetched_although_a_new_leader_has_not_heard_of_its_tasks_end(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, state: str
 ) -> None:
-    async def copy_out(sandbox: Any, _source: str, target: str, *, is_exact: bool) -> None:
+    async def copy_out(sandbox: Any, _source: str, target: str, *, is_exact: bool, put_in_place: Any) -> None:
         Path(target).write_text(sandbox.task_id)
 
     async def read_successes(*_arguments: object) -> set[str]:
         return {"t.0", "t.1"}
 
     monkeypatch.setattr(output_files, "_read_successes", read_successes)
-    monkeypatch.setattr(output_files, "copy_out", copy_out)
+    monkeypatch.setattr(fetching, "copy_out", copy_out)
     cluster.plan = {"fetched": {"t": [["result", f"{cluster.directory}/result-%a"]]}}
     cluster.tasks = [task("t.0"), task("t.0.1", state)]  # a replacement that was not needed after all
     cluster.forgotten = [task("t.1", state)]
@@ -355,7 +357,7 @@ class Folder:
         self.cluster = cluster
         cluster.tasks = [task("t.0") | {"updated_us": 10**6}]
         cluster.plan = {"groups": {"t": ["", "", 1]}, "fetched": {"t": [["model", f"{cluster.directory}/model"]]}}
-        monkeypatch.setattr(output_files, "copy_out", self.copy)
+        monkeypatch.setattr(fetching, "copy_out", self.copy)
         monkeypatch.setattr(SandboxClient, "entries", self.check_kept)
         os.utime(cluster.marker / "batch", (0, 0))
 
@@ -363,7 +365,7 @@ class Folder:
         if self.is_lost:
             raise ResultLost("its host has left")
 
-    async def copy(self, _sandbox: object, _source: str, destination: str, is_exact: bool) -> None:
+    async def copy(self, _sandbox: object, _source: str, destination: str, is_exact: bool, put_in_place: Any) -> None:
         await self.check_kept()
         Path(destination).mkdir(exist_ok=True)
         Path(destination, "first").touch()

@@ -203,29 +203,38 @@ def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) ->
 
 def read_files(sandbox: str, request: ReadFile) -> FileData:
     """Return the answer to `request`. Never raises."""
+    answer = _read_one(sandbox, request)
+    if answer.error:
+        return answer
+
+    # Whoever fetches only a result file must hear of the warnings too.
+    is_stream = os.path.normpath(request.path) in STREAMS
+    if (is_stream or not request.offset_bytes) and (warnings := _read_note(sandbox, WARNINGS_NAME)):
+        answer = replace(answer, warning="; ".join(warnings[:MAX_WARNING_BYTES].decode(errors="replace").splitlines()))
+    if request.wants_digest:
+        return replace(answer, data=b"", digest=hashlib.sha256(answer.data).hexdigest())
+    return with_others(request, answer, partial(_read_one, sandbox))
+
+
+def _read_one(sandbox: str, request: ReadFile) -> FileData:
     try:
         piece = read_piece(sandbox, request.path, request.offset_bytes, request.length_bytes)
     except ReadError as error:
         return FileData(request.operation_id, request.offset_bytes, 0, error=str(error), problem="path")
     if (stream := os.path.normpath(request.path)) in STREAMS:
         piece = _with_note(sandbox, stream, piece)
-    answer = replace(piece, operation_id=request.operation_id, boot_id=_BOOT_ID)
-    if request.wants_digest:
-        return replace(answer, data=b"", digest=hashlib.sha256(answer.data).hexdigest())
-    return with_others(request, answer, partial(read_files, sandbox))
+    return replace(piece, operation_id=request.operation_id, boot_id=_BOOT_ID)
+
+
+def _read_note(sandbox: str, name: str) -> bytes:
+    try:
+        return _read_file(sandbox, name, 0, MAX_NOTE_BYTES).data
+    except (OSError, ReadError):  # most tasks have no note
+        return b""
 
 
 def _with_note(sandbox: str, stream: str, piece: FileData) -> FileData:
-    """Add the task's warnings, and where the stream goes, if that is outside the sandbox."""
-
-    def read_start(path: str) -> bytes:
-        try:
-            return _read_file(sandbox, path, 0, MAX_NOTE_BYTES).data
-        except (OSError, ReadError):  # most tasks have no note
-            return b""
-
-    if warnings := read_start(WARNINGS_NAME):
-        piece = replace(piece, warning="; ".join(warnings[:MAX_WARNING_BYTES].decode(errors="replace").splitlines()))
+    """Add where the stream goes, if that is outside the sandbox."""
     if piece.size_bytes > MAX_NOTE_BYTES:
         return piece
     try:
@@ -233,7 +242,7 @@ def _with_note(sandbox: str, stream: str, piece: FileData) -> FileData:
     except OSError:  # an empty sandbox has been removed
         return piece
 
-    if direct := parse_note(read_start(NOTE_NAMES[stream]), owner):
+    if direct := parse_note(_read_note(sandbox, NOTE_NAMES[stream]), owner):
         return replace(piece, direct=direct)
     return piece
 

@@ -178,6 +178,8 @@ class SandboxClient:
                 answer = await pipeline.wait()
                 asked = pipeline.pop()
                 if isinstance(answer, kind) and not answer.error:
+                    if isinstance(answer, FileData):
+                        self._warn(answer.warning)
                     yield asked, answer
                     continue
                 try:  # a single request finds the files again, or the words for the error

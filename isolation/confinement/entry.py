@@ -89,10 +89,12 @@ def enter(
     fields: dict[str, Any],
     when_mounted: Callable[[], object] = lambda: None,
     pid_namespace: namespaces.PidNamespace | None = None,
+    sandbox: str = "",
 ) -> Callable[[int, int], object]:
     """Confine this process according to `fields`. With a pid namespace, returns in a grandchild, while the calling
     process waits and exits with the command's status. Changes the working directory. Raises SpawnError.
     `when_mounted` is called before the privileges are dropped. `pid_namespace` replaces the usual one.
+    `sandbox` is the path in the container at which its init leaves warnings.
 
     Returns the function that takes the place of `os.dup2` for redirecting standard output or error.
     """
@@ -118,7 +120,8 @@ def enter(
     namespaces.enter([kind for kind in kinds if kind not in late_kinds], fields.get("joined", {}), maps)
 
     if "pid" in kinds:
-        pid_namespace = pid_namespace or namespaces.PidNamespace(fields.get("stop_signal", 0))
+        user_id = fields["user"][0] if fields.get("user") else None
+        pid_namespace = pid_namespace or namespaces.PidNamespace(fields.get("stop_signal", 0), sandbox, user_id)
         pid_namespace.become_init(launcher, pipes_output=bool(fields.get("output_pipes")))
     _set_up_namespaces(fields, team_namespace, volume_namespace)
     when_mounted()

@@ -120,10 +120,12 @@ def allow_low_ports() -> None:
 
 class PidNamespace:
     """Forks the processes of a container's new pid namespace, which `enter` has created: first init, and then the
-    command.
+    command. `sandbox` is the task's, as the container sees it, and `user_id` is the command's.
     """
 
-    def __init__(self, stop_signal: int) -> None:
+    def __init__(self, stop_signal: int, sandbox: str = "", user_id: int | None = None) -> None:
+        self._user_id = user_id
+        self._sandbox = sandbox
         self._stop_signal = stop_signal
         self._waiters_end, self._inits_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._waiters_end.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
@@ -162,12 +164,15 @@ class PidNamespace:
             os.close(pipe.redirections)
 
         self._waiters_end.close()
+        self._follow_waiter()
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+    def _follow_waiter(self) -> None:
         die_with_waiter()
         poll = select.poll()
         poll.register(self._inits_end, 0)
         if poll.poll(0):
             os._exit(FAILED)  # the waiter has already died, so no parent-death signal will arrive
-        signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
     def become_command(self, confine_init: Callable[[], None]) -> None:
         """Return in a new process that leads a session of its own. The caller stays behind as init, confines itself by
@@ -187,9 +192,12 @@ class PidNamespace:
     def _reap(self, command: int, confine_init: Callable[[], None]) -> NoReturn:
         try:
             signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM,))  # stays pending instead of being dropped
+            if self._user_id is not None:  # the sandbox, in which init may leave a warning, is that user's
+                linux_calls.syscall(linux_calls.SYS_SETFSUID, self._user_id)
+                self._follow_waiter()  # the change has cancelled that
             _drop_privileges("mesos-init", [self._inits_end.fileno()])
             confine_init()
-            run_init(command, self._inits_end.fileno())
+            run_init(command, self._inits_end.fileno(), self._sandbox)
         finally:
             os._exit(FAILED)
 

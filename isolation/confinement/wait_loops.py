@@ -18,6 +18,9 @@ from collections.abc import Container, Sequence
 from typing import NamedTuple, NoReturn
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.launcher import leftovers
+from mesos_actor.isolation.launcher.output_note import add_warning
+from mesos_actor.isolation.launcher.process_tree import descendants_of
 from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 
 FAILED = 127
@@ -65,9 +68,10 @@ class OutputPipe(NamedTuple):
     """A socket on which the command can send another file for `stream` before its exec."""
 
 
-def run_init(command: int, waiter: int) -> NoReturn:
+def run_init(command: int, waiter: int, sandbox: str) -> NoReturn:
     """Reap until the process `command` has ended, and write its wait status to the socket `waiter`. After a SIGTERM
-    from outside the namespace, which must be blocked, also wait for all other processes."""
+    from outside the namespace, which must be blocked, also wait for all other processes.
+    Otherwise warn of them in `sandbox`."""
     pid = status = 0
     while pid != command:
         pid, status = os.wait()
@@ -76,7 +80,18 @@ def run_init(command: int, waiter: int) -> NoReturn:
         with contextlib.suppress(ChildProcessError):
             while True:
                 os.wait()
+    warn_of_leftovers(sandbox)
     os._exit(0)  # the kernel then kills all processes in this namespace
+
+
+def warn_of_leftovers(sandbox: str) -> None:
+    """In init, before its exit kills the other processes: name them to the task's readers."""
+    # Without a child there is no other process. A full disk must not cost the task its exit status.
+    with contextlib.suppress(OSError):
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        has_own_proc = os.readlink("/proc/self") == "1"  # noqa: PTH115
+        if sandbox and has_own_proc and (names := leftovers.names_of(descendants_of(1))):
+            add_warning(sandbox, leftovers.describe(names))
 
 
 def is_being_stopped() -> bool:

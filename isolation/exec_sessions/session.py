@@ -327,6 +327,8 @@ class _Supervision:
         self.memory_watch = SessionWatch()
         self.task_pid = 0
         """The pid of the task's command; 0 in Docker Engine."""
+        self.late_output: tuple[int, ...] = ()
+        """The descriptors with which the supervisor takes over the output after the session. The thread closes them."""
 
     def has_task_ended(self) -> bool:
         if not self.task_pid:
@@ -356,7 +358,7 @@ def _start_supervisor(
             supervision.memory_watch.enter(target.cgroup, spawn.launch.command)
         env = {SUPERVISED: spawn.launch.container_id}
         python = own_python("-c", with_packages(PROGRAM.format("supervisor")), env=env)
-        return _popen(python, plan, streams, target.pidfd, control)
+        return _popen(python, plan, streams, target.pidfd, control, *supervision.late_output)
 
 
 def _popen(
@@ -392,7 +394,7 @@ def _run_supervisor(
                 os.write(control, json.dumps(f"cannot start the session: {error!s:.1000}").encode())
             return
         finally:
-            for descriptor in set(streams):
+            for descriptor in {*streams, *supervision.late_output}:
                 os.close(descriptor)
         stack.callback(os.close, exited)
 
@@ -475,12 +477,15 @@ class SessionProcess(Streams):
 
         self._control, control = self._own(*(end.detach() for end in socket.socketpair(type=socket.SOCK_SEQPACKET)))
         streams = self._open_streams()
+        if self._spawn.keeps_detached and self._pipes:
+            agent_reads, _ = self._own(*os.pipe())  # its other end is closed with the session
+            self._supervision.late_output = (agent_reads, *(self._own(os.dup(pipe))[0] for pipe in self._pipes))
         arguments = (self._spawn, targets, streams, control, self._supervision)
         try:
             threading.Thread(target=_run_supervisor, args=arguments, name=THREAD_NAME, daemon=True).start()
         except RuntimeError as error:
             raise CommandError(str(error)) from None
-        self._descriptors -= {*streams, control}
+        self._descriptors -= {*streams, control, *self._supervision.late_output}
         for descriptor in self._descriptors:
             os.set_blocking(descriptor, False)
         if not self._spawn.launch.command.input:

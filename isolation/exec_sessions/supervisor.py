@@ -2,12 +2,16 @@
 command, the task or the agent ends.
 
 If the session keeps what has detached, only the task's end kills. A cgroup or a pid namespace sees to that by itself.
-Without either, the supervisor stays as the **keeper** of those processes, and needs no agent for that.
+Without either, the supervisor stays as the **keeper** of those processes, and needs no agent for that. It also stays
+while they hold the session's output pipes, and discards what they write, since a closed pipe would kill them.
 
 It inherits the command's standard streams and three descriptors: a file with the plan (JSON, made by target.py), a
 pidfd of the task, and a packet socket to the agent. It sends one packet with the start's error (`""`: started) and one
 with the wait status or CUT_SHORT, both JSON; each byte that it receives is a signal for the command. Standard library
 only.
+
+A session that keeps what has detached, and has no terminal, passes three more: a pipe that the agent closes when it has
+done reading, and the read ends of the output pipes.
 """
 
 # Each session pays for these imports, so pathlib is left out.
@@ -20,6 +24,7 @@ import os
 import select
 import signal
 import sys
+import time
 from typing import Any, NoReturn
 
 from mesos_actor.isolation.confinement import privileges
@@ -61,6 +66,10 @@ MAX_ERROR_BYTES = 1_000
 """The longest error text that is reported for a failed start."""
 REAP_INTERVAL_MS = 1_000
 """The interval at which exited children are reaped."""
+DISCARD_BYTES = 1 << 20
+"""The most late output that one read discards."""
+DISCARD_PAUSE_S = 0.01
+"""The pause after such a read. The supervisor is outside the task's limits, so a flood must not keep it busy."""
 CUT_SHORT = "the task has ended"
 """The text that replaces the wait status if the session keeps what has detached, and the task's end has ended the
 command.
@@ -75,9 +84,9 @@ NOT_FOUND = 127
 """A shell's exit status for a program that does not exist."""
 
 
-def main(plan_file: int, task: int, agent: int) -> None:
+def main(plan_file: int, task: int, agent: int, *late_output: int) -> None:
     """Run the session to its end."""
-    for descriptor in (task, agent):
+    for descriptor in (task, agent, *late_output):
         os.set_inheritable(descriptor, False)
     with os.fdopen(plan_file) as file:
         plan = json.load(file)
@@ -89,7 +98,8 @@ def main(plan_file: int, task: int, agent: int) -> None:
     errors, report = os.pipe()
     command = os.fork()
     if command == 0:
-        os.close(agent)
+        for descriptor in (agent, *late_output):
+            os.close(descriptor)
         _become_command(plan, task, report)
     for descriptor in (report, 0, 1, 2):
         os.close(descriptor)
@@ -106,6 +116,8 @@ def main(plan_file: int, task: int, agent: int) -> None:
                 _hang_up(command)
             _report(agent, CUT_SHORT if is_cut_short(status, task, plan["command_pid"]) else status)
             is_left_to_container = bool(plan["cgroup"] or plan["namespaces"] & CLONE_NEWPID)
+            if late_output:
+                _discard_late_output(task, *late_output)
             if not is_left_to_container:
                 _keep(task)
             return
@@ -141,6 +153,37 @@ def _hang_up(command: int) -> None:
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(command, signal.SIGHUP)
         os.killpg(command, signal.SIGCONT)
+
+
+def _discard_late_output(task: int, agent_reads: int, *pipes: int) -> None:
+    """Empty the pipes once the agent has closed `agent_reads`, until they have no writers or the task ends."""
+    open_pipes = set(pipes)
+    poll = select.poll()
+    for descriptor in (task, agent_reads):
+        poll.register(descriptor, select.POLLIN)
+    for pipe in pipes:
+        poll.register(pipe, 0)
+
+    while open_pipes:
+        ready = dict(poll.poll(REAP_INTERVAL_MS))
+        if task in ready:
+            return
+        with contextlib.suppress(ChildProcessError):
+            while reap_child()[0]:
+                pass
+
+        for pipe in open_pipes & ready.keys():
+            if ready[pipe] & select.POLLHUP:
+                poll.unregister(pipe)
+                open_pipes.remove(pipe)
+            else:
+                with contextlib.suppress(BlockingIOError):  # the task can open the pipe, and read it too
+                    os.read(pipe, DISCARD_BYTES)
+                time.sleep(DISCARD_PAUSE_S)
+        if agent_reads in ready:
+            poll.unregister(agent_reads)
+            for pipe in open_pipes:
+                poll.register(pipe, select.POLLIN)
 
 
 def _keep(task: int) -> None:

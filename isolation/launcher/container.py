@@ -203,6 +203,8 @@ class Container:
         self.strays: set[int] = set()
         #: Processes that we lack permission to signal. They are not waited for.
         self.spared: set[int] = set()
+        #: The programs that were killed because the command had ended by itself; None: nothing was.
+        self.leftovers: list[str] | None = None
         #: The sums of `add_usage`, in the order of its arguments; empty: unknown.
         self.used: list[int] = []
 

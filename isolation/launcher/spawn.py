@@ -212,7 +212,7 @@ def close_descriptors(*kept: int) -> None:
                 os.close(descriptor)
 
 
-def _confinement() -> Callable[[dict[str, Any], Callable[[], object]], _Redirect]:
+def _confinement() -> Callable[..., _Redirect]:
     """Import the confinement function lazily, because most launchers never need it."""
     try:
         from mesos_actor.isolation.confinement.entry import enter
@@ -425,7 +425,8 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
         _limit(program)  # after opening the streams (nofile may be low), but while root may still raise limits
         if identity is not None and not program.confine:
             os.setresuid(identity[0], identity[0], identity[0])
-        redirect_stream = _confinement()(confine, finish_entering) if confine else os.dup2
+        sandbox = program.env.get("MESOS_SANDBOX", "")
+        redirect_stream = _confinement()(confine, finish_entering, sandbox=sandbox) if confine else os.dup2
         if program.chdir:
             change_directory(program.chdir)
         file = resolve(program.argv[0], path)

@@ -36,7 +36,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from mesos_actor.isolation.launcher import cgroup_members
+from mesos_actor.isolation.launcher import cgroup_members, leftovers
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.adoption import Adoption
 from mesos_actor.isolation.launcher.container import (
@@ -384,11 +384,18 @@ class Watcher:
                 container.main_noted = True
                 self._log.add(["main", container.id, container.code])
             if has_processes and container.is_due():
+                if container.leftovers is None and not container.killed:
+                    container.leftovers = leftovers.names_of(self._remaining_pids(container))
                 self._signal_family(container, signal.SIGKILL)
         if not self.running:
             for pid, owner in self._strays.items():
                 if owner is None:
                     self._kill_child(pid)
+
+    def _remaining_pids(self, container: Container) -> list[int]:
+        if container.cgroup:
+            return list(cgroup_members.pids_in(container.cgroup))
+        return [pid for stray in container.strays for pid in (stray, *tree.descendants_of(stray))]
 
     def _await_emptiness(self, container: Container) -> bool:
         """Whether the cgroup still has processes. If so, the kernel notifies us when it becomes empty."""
@@ -428,6 +435,8 @@ class Watcher:
         if container.adopted:
             await_adopted(container)
         self._output_relays.on_ended(container)
+        if container.leftovers:  # only now, when none of the task's processes can hold a lock in its sandbox
+            self._warn(container, leftovers.describe(container.leftovers))
         container.ended = True
         container.deadline = None
         container.stop_hook = None
@@ -440,6 +449,14 @@ class Watcher:
         self._log.add(["exited", container.id, container.code, container.killed, container.text, *container.used])
         self.sync.exited(container.id, is_success=container.code == 0 and not container.killed)
         self.events.append(container.exit_event())
+
+    def _warn(self, container: Container, text: str) -> None:
+        try:
+            from mesos_actor.isolation.launcher.output_note import add_warning  # most launchers never need it
+
+            add_warning(container.cwd, text)
+        except (OSError, ImportError) as error:
+            self._say(f"{container.id}: {text} (the task's readers cannot be told: {error})")
 
     def _find_strays(self) -> None:
         """Find children that we did not start. Repeats until no new ones appear, because a process that exits during

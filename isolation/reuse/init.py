@@ -44,6 +44,7 @@ class Init(PidNamespace):
 
     def prepare(self, program: Program) -> None:
         """Give this process the pipes that the command must inherit. Raises OSError."""
+        self._sandbox = program.env.get("MESOS_SANDBOX", "")
         self._receive_signals()  # they were meant for an earlier task
         if program.confine.get("output_pipes"):
             is_one_file = os.path.sameopenfile(1, 2)
@@ -103,6 +104,7 @@ class Init(PidNamespace):
                 while True:
                     self.await_child(0)
                     os.wait()
+        wait_loops.warn_of_leftovers(self._sandbox)
 
         self.finish_output()
         self._inits_end.shutdown(socket.SHUT_RD)

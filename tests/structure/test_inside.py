@@ -89,6 +89,7 @@ JOINS = {
     "transfer/reading._walk": "the path is only sent and shown; each entry is opened by its name in its directory",
     "allotment._cgroups": "the kernel names the agent's own cgroups",
     "allotment._of_cgroup": "the names of the files are constants",
+    "launcher/leftovers.names_of": "the numbers of processes",
     "launcher/output_files._create": "the path is only text for the note; the file is opened by `open_inside`",
     "launcher/output_note.has_note": "fixed names at the top of a sandbox, whose links are not followed",
     "launcher/shortcut._open_existing": "the number of a descriptor that `open_inside` has returned",

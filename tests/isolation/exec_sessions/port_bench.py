@@ -70,10 +70,11 @@ class RunningTask:
 
 
 def check_detached_process(bench: RealBench, task: RunningTask) -> None:
-    """A process that has detached outlasts its session, and ends when the task's command does."""
+    """A process that has detached outlasts its session, may write to its streams, and ends with the task."""
     sandbox = bench.sandbox(task.name)
-    daemon = "until [ -e go ]; do sleep 0.05; done; echo alive >said; exec sleep 1000"
-    assert task.run(f"setsid flock held sh -c '{daemon}' >/dev/null 2>&1 &", keeps_detached=True) == ("", 0)
+    logs = "head -c 300000 /dev/zero && head -c 300000 /dev/zero >&2"  # more than a pipe holds
+    daemon = f"until [ -e go ]; do sleep 0.05; done; {logs} && echo alive >said; exec sleep 1000"
+    assert task.run(f"setsid flock held sh -c '{daemon}' &", keeps_detached=True) == ("", 0)
     task.run("touch go")
     bench.wait_for_file(sandbox / "said", "alive")
 

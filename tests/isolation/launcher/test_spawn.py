@@ -250,7 +250,7 @@ def test_isolation_that_cannot_be_read_is_refused(tmp_path: Path, fields: dict[s
 def test_confinement_is_asked_for_in_the_child_and_its_refusal_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def enter(fields: dict[str, Any], _when_mounted: object) -> None:
+    def enter(fields: dict[str, Any], _when_mounted: object, sandbox: str) -> None:
         if fields.get("refuse"):
             raise SpawnError("sandbox", "confined no more")
         os.environ["ENTERED"] = "1"

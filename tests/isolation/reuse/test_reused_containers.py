@@ -95,6 +95,18 @@ def test_a_task_sees_and_may_do_the_same_as_in_a_new_container(job: Job) -> None
     assert job.parent() == runner
 
 
+@of("operator", "client", "team", "team-confined", "team-image")
+@pytest.mark.parametrize("is_new", [False, True])
+def test_processes_that_the_end_of_a_task_kills_are_named(job: Job, is_new: bool) -> None:
+    job.warm_up()
+    job.run("true & wait", fresh_container=is_new)
+    assert not (job.sandbox(job.last.container_id) / ".warnings").exists()
+
+    writer = "printf writer >/proc/self/comm; : >ready; while :; do :; done"
+    job.run(f"({writer}) & until [ -e ready ]; do :; done", fresh_container=is_new)
+    assert "were killed: writer;" in (job.sandbox(job.last.container_id) / ".warnings").read_text()
+
+
 @of("team", "team-image")
 def test_each_task_of_a_container_has_its_own_umask(job: Job) -> None:
     runner = job.warm_up()

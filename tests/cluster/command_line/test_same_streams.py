@@ -1,0 +1,108 @@
+"""Streams and results behave as in the user's shell, whichever front end has started the command."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.real_cluster import LIMIT_S, Cluster
+
+FUNCTIONS = """
+run() { mesos-actor run --cpus 0.1 "$@"; }
+submit() { job=$(mesos-actor submit --cpus 0.1 "$@") && mesos-actor wait "$job" >&2; }
+"""
+FRONT_ENDS = pytest.mark.parametrize("front_end", ["run", "submit"])
+
+
+def shell(shared: Cluster, here: Path, script: str) -> subprocess.CompletedProcess[str]:
+    env = shared.environment() | {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
+    return subprocess.run(
+        ["bash", "-c", FUNCTIONS + script],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        cwd=here,
+        env=env,
+        timeout=LIMIT_S,
+    )
+
+
+def files_in(folder: Path) -> dict[str, str]:
+    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+
+
+@FRONT_ENDS
+def test_what_a_failed_command_has_left_is_fetched(shared: Cluster, tmp_path: Path, front_end: str) -> None:
+    options = "--retries 1 --output-file report --output-file model"
+    ended = shell(shared, tmp_path, f"{front_end} {options} --name t --shell -- 'echo $MESOS_TASK_ID >report; exit 1'")
+
+    assert ended.returncode == 1, ended
+    assert files_in(tmp_path) == {"report": "t.0.1\n"}
+    assert f"fetched from a task that has failed: {tmp_path}/report" in ended.stderr
+    assert "not fetched from a task that has failed: model of t.0.1" in ended.stderr
+
+
+@FRONT_ENDS
+def test_an_old_result_that_a_failed_command_has_carried_along_stays_old(
+    shared: Cluster, tmp_path: Path, front_end: str
+) -> None:
+    (tmp_path / "model").write_text("old")
+    os.utime(tmp_path / "model", (1_000, 1_000))
+    ended = shell(shared, tmp_path, f"{front_end} --output-file model --shell -- 'printf old >model; exit 1'")
+
+    assert ended.returncode == 1, ended
+    assert files_in(tmp_path) == {"model": "old"}
+    assert (tmp_path / "model").stat().st_mtime == 1_000
+
+
+@FRONT_ENDS
+def test_what_a_result_replaces_is_set_aside(shared: Cluster, tmp_path: Path, front_end: str) -> None:
+    before = "mkdir -p out/a; for name in log out/a/x out/same out/other; do printf old >$name; done"
+    task = "mkdir -p out/a; printf new | tee log >out/a/x; printf old >out/same"
+    ended = shell(shared, tmp_path, f"{before}; {front_end} --output-file log --output-file out --shell -- '{task}'")
+
+    assert ended.returncode == 0, ended
+    assert files_in(tmp_path) == {
+        **dict.fromkeys(["log", "out/a/x"], "new"),
+        **dict.fromkeys(["out/same", "out/other", ".replaced.log", ".replaced.out/a/x"], "old"),
+    }
+    assert "log, which is kept as .replaced.log (and 1 more)" in ended.stderr
+
+
+@pytest.mark.parametrize("script", ["{} 2>&1", "{} >log 2>&1; cat log", "{} 2>&1 | cat"])
+def test_joined_streams_keep_their_order(shared: Cluster, tmp_path: Path, script: str) -> None:
+    command = "run --shell -- 'for n in 1 2; do echo out$n; echo err$n >&2; done'"
+    lines = shell(shared, tmp_path, script.format(command)).stdout.splitlines()
+
+    assert [line for line in lines if not line.startswith("mesos-actor:")] == ["out1", "err1", "out2", "err2"]
+
+
+LEAVES_SLEEP = 'sleep 1000 & until [ "$(cat /proc/$!/comm)" = sleep ]; do :; done'
+
+
+@pytest.mark.parametrize(
+    ("start", "status"),
+    [
+        ("run", 0),
+        ("submit --output-file half", 0),
+        ("submit --output-file missing", 74),
+    ],
+)
+def test_processes_that_the_end_of_a_task_kills_are_named(
+    shared: Cluster, tmp_path: Path, start: str, status: int
+) -> None:
+    ended = shell(shared, tmp_path, f"{start} --shell -- 'echo >half; {LEAVES_SLEEP}'")
+
+    assert ended.returncode == status, ended
+    assert "were killed: sleep;" in ended.stderr
+
+
+def test_a_command_that_waits_for_its_processes_gets_no_warning(shared: Cluster, tmp_path: Path) -> None:
+    ended = shell(shared, tmp_path, "run --shell -- 'true & wait'")
+
+    assert ended.returncode == 0, ended
+    assert "killed" not in ended.stderr

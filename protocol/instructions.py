@@ -140,11 +140,21 @@ class Update(JobInstruction, frozen=True):
         return {key: value for key, value in msgspec.structs.asdict(self).items() if value is not None}
 
 
+class Describe(JobInstruction, frozen=True):
+    """An instruction that changes the name or the comment of a Slurm job; None: unchanged. With indexes in `array`, the
+    comment is only for those tasks. It is no `Control`, because the job's script may act on its comment.
+    """
+
+    name: str | None = None
+    comment: str | None = None
+    array: str = ""
+
+
 Control = Show | Scale | Restart | Retry | Rollback | Remove | Cancel | Requeue | Update | Trigger | Suspend | Resume
 """The instructions that the right `kill` allows on another user's job. These start or stop only what the job's owner
 has specified.
 """
-AnyInstruction = Control | AdoptRerun | Apply | Plan | History | Retire | Promote | Pause
+AnyInstruction = Control | AdoptRerun | Apply | Plan | History | Retire | Promote | Pause | Describe
 
 
 def encode(instruction: msgspec.Struct) -> bytes:

@@ -22,6 +22,7 @@ from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
 from mesos_actor.features.jobs.specs.fields import parse_indexes
 from mesos_actor.features.jobs.summary import instance_of
 from mesos_actor.features.slurm.dependencies import REASONS, combine_verdicts, read_verdicts
+from mesos_actor.features.slurm.descriptions import as_described, read_task_comments
 from mesos_actor.features.slurm.hostlist import split_items
 from mesos_actor.features.slurm.request import MAX_ARRAY_TASKS, NO_INDEX, Request, array_text, runs_of
 from mesos_actor.protocol.durations import duration_ms
@@ -200,6 +201,11 @@ class ListingEntry(NamedTuple):
         return [self.job.runs[instance] for instance in self.instances if instance in self.job.runs]
 
     @property
+    def comment(self) -> str:
+        """The comment of its task, or else that of its job."""
+        return self.job.task_comments.get(self.indexes[0], self.job.request.comment)
+
+    @property
     def place(self) -> Place:
         """The entry's place in the queue."""
         return self.job.place if self.state == PENDING else Place()
@@ -235,7 +241,6 @@ class SlurmJobRow:
         self.component: int | None = None
         self.first_node = 0
         self._row = row
-        self.request = request
         self.framework_id = row.framework_id
         self.number = id_number(row.framework_id)
         self.now_s = row.now_us // 1_000_000
@@ -254,6 +259,8 @@ class SlurmJobRow:
         self._stored = {key.partition("/")[2]: value for key, value in log.state.items()}
 
         # What `scontrol` has changed overrides the request.
+        self.request = as_described(request, self._stored)
+        self.task_comments = read_task_comments(self._stored)
         changes = json.loads(self._stored.get(CHANGES, b"{}"))
         self.is_held = changes.get("hold", request.is_held)
         self.nice = changes.get("nice", request.nice)
@@ -302,7 +309,13 @@ class SlurmJobRow:
         if waiting:
             for dependency_reason, indexes in self._by_dependency_reason(waiting).items():
                 entries.append(ListingEntry(self, indexes, PENDING, self._pending_reason(running, dependency_reason)))
-        return entries
+        return [part for entry in entries for part in self._by_comment(entry)] if self.task_comments else entries
+
+    def _by_comment(self, entry: ListingEntry) -> list[ListingEntry]:
+        by_comment: dict[str | None, list[int]] = {}
+        for index in entry.indexes:
+            by_comment.setdefault(self.task_comments.get(index), []).append(index)
+        return [entry._replace(indexes=indexes) for indexes in by_comment.values()]
 
     def _by_dependency_reason(self, waiting: list[int]) -> dict[str, list[int]]:
         outcomes = self._dependency_outcomes()

@@ -32,6 +32,7 @@ from mesos_actor.features.slurm.dependencies import (
     read_verdicts,
     record_key,
 )
+from mesos_actor.features.slurm.descriptions import changed_records
 from mesos_actor.features.slurm.hosts import natural
 from mesos_actor.features.slurm.listing import QUERY, SlurmJobRow, checked_request, jobs_of
 from mesos_actor.features.slurm.request import NEVER, WAITS, Request
@@ -372,12 +373,18 @@ class SlurmJob(Batch):
         return [(offer, [_with_nodes(launch, offer, gang_nodes) for launch in launches]) for offer, launches in parts]
 
     def _execute(self, request: instructions.AnyInstruction) -> bytes:
-        if not (isinstance(request, instructions.Cancel) and request.array):
+        if isinstance(request, instructions.Cancel) and request.array:
+            self.state.cancel_all(self._indexes_in(request.array))
+        elif isinstance(request, instructions.Describe):
+            indexes = self._indexes_in(request.array) if request.array else ()
+            for key, data in changed_records(request, indexes, self.kept).items():
+                self.persist(key, data)
+        else:
             return super()._execute(request)
-
-        indexes = set(parse_indexes(tuple(request.array.split(",")), "array"))
-        self.state.cancel_all(indexes.intersection(self.request.indexes()))
         return b"{}"
+
+    def _indexes_in(self, array: str) -> set[int]:
+        return set(parse_indexes(tuple(array.split(",")), "array")).intersection(self.request.indexes())
 
 
 def _node_of(offer: Offer, task: Task) -> tuple[str, int]:

@@ -28,6 +28,9 @@ async def instruct(client: Client, framework_id: str, instruction: Struct) -> by
 
     addition = _find_addition(instruction)
     release = str(releases.THIS) if addition else ""
+    if isinstance(instruction, instructions.Describe):  # an older scheduler would only call it malformed
+        addition = "updating a job's name or comment"
+        release = "0.8"
     message = Instruct(new_id(), FrameworkId(framework_id), instructions.encode(instruction), addition, release)
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:

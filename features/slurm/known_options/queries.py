@@ -151,6 +151,36 @@ SCONTROL_SUBJECTS = Table(
 )
 """The subjects of `scontrol show`."""
 
+SCONTROL_KEYS = Table(
+    done("ArrayTaskThrottle Comment Nice StartTime,EligibleTime TimeLimit,Time"),
+    hint("JobName,Name", "listings and `singleton` take the new name, but `SLURM_JOB_NAME` and `%x` keep the first"),
+    harmless("TimeMin", "a job gets all of its time limit"),
+    harmless("DelayBoot", "no host is rebooted for a job"),
+    refused("Deadline EndTime", "set `TimeLimit`"),
+    refused("Priority ResetAccrueTime SiteFactor", "set `Nice`, or use `scontrol top` or `scontrol hold`"),
+    refused("AdminComment", "set `Comment`"),
+    refused("Dependency", "submit the job anew; to let it wait for your word, use `scontrol hold` and `release`"),
+    refused("UserID", "name the job by `JobId` alone"),
+    refused(
+        """Account BurstBuffer ClusterFeatures Clusters Contiguous CoreSpec CPUsPerTask ExcNodeList Features Gres
+        Licenses MailType MailUser MinCPUsNode MinMemoryCPU MinMemoryNode MinTmpDiskNode NodeList NumCPUs,ReqProcs
+        NumNodes,ReqNodes NumTasks OverSubscribe,Shared Partition Prefer QOS Reboot ReqCores ReqNodeList ReqSockets
+        ReqThreads Requeue ReservationName StdOut Switches TasksPerNode ThreadSpec wait-for-switch WCKey WorkDir""",
+        "it is fixed at submission, so cancel the job and submit it anew",
+    ),
+)
+"""The keys of `scontrol update` for a job."""
+
+SCONTROL_REQUEUE_STATES = Table(
+    done("RUNNING"),
+    harmless("PENDING", "the job is in the queue already"),
+    refused(
+        "CANCELLED COMPLETED COMPLETING FAILED NODE_FAIL OUT_OF_MEMORY PREEMPTED TIMEOUT",
+        "`scontrol` requeues the other tasks, names these, and fails; submit these anew",
+    ),
+)
+"""The states of a job or of an array's task, by what `scontrol requeue` and `requeuehold` do in each."""
+
 SACCTMGR = Table(
     done("help|h noheader|n parsable|p parsable2|P usage version|V"),
     harmless(

@@ -98,7 +98,7 @@ JOB_FIELDS = {
     "User": Field(9, lambda entry: entry.job.user),
     "Partition": Field(10, lambda entry: entry.job.request.partition),
     "QOS": Field(10, formats.qos),
-    "Comment": Field(14, lambda entry: entry.job.request.comment),
+    "Comment": Field(14, lambda entry: entry.comment),
     "WorkDir": Field(20, lambda entry: entry.job.request.directory),
     "Timelimit": Field(10, formats.limit),
     "TimelimitRaw": Field(10, lambda entry: entry.job.limit_s // 60 or "UNLIMITED"),

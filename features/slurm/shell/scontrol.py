@@ -9,22 +9,20 @@ from itertools import chain, groupby, repeat
 from typing import TypeVar
 
 import msgspec
-from msgspec.structs import replace
 
 from mesos_actor.features.jobs.shell.job_requests import move_to_top
-from mesos_actor.features.jobs.summary import RESTORE_ADVICE, task_id_of
 from mesos_actor.features.slurm import hostlist
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME
 from mesos_actor.features.slurm.hosts import Host, natural, partitions_of
 from mesos_actor.features.slurm.known_options.queries import SCONTROL, SCONTROL_COMMANDS, SCONTROL_SUBJECTS
 from mesos_actor.features.slurm.known_options.rows import Table
-from mesos_actor.features.slurm.listing import LIVE, RUNNING, ListingEntry, SlurmJobRow, parse_ids
-from mesos_actor.features.slurm.options import Options, parse_time_limit, read_count, read_nice
+from mesos_actor.features.slurm.listing import RUNNING, ListingEntry, parse_ids
+from mesos_actor.features.slurm.options import Options
 from mesos_actor.features.slurm.request import MAX_ARRAY_TASKS
 from mesos_actor.features.slurm.shell import cluster, formats, sinfo
 from mesos_actor.features.slurm.shell.commands import SLURM_VERSION, UnknownJob
 from mesos_actor.features.slurm.shell.formats import NULL, date, duration
-from mesos_actor.protocol import instructions
+from mesos_actor.features.slurm.shell.job_changes import change_jobs, check_whole_live_job, read_keys
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import Address, host_of
 from mesos_actor.protocol.messages.clients import Query, QueryResult
@@ -103,8 +101,8 @@ def _job_record(entry: ListingEntry) -> Record:
         {"Command": request.command},
         {"WorkDir": request.directory},
     ]
-    if request.comment:
-        lines.append({"Comment": request.comment})
+    if entry.comment:
+        lines.append({"Comment": entry.comment})
 
     lines += [
         {"StdErr": formats.file(entry, 2)},
@@ -258,76 +256,6 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
         _show_absent(subject, text)
 
 
-def _new_time_limit_s(text: str, present_s: int) -> int:
-    """Read a value of TimeLimit. With a sign it changes the present limit, but `-1` means none."""
-    if text == "-1" or not text.startswith(("+", "-")):
-        return parse_time_limit(text)
-
-    change_s = parse_time_limit(text[1:])
-    if text.startswith("-"):
-        change_s = -change_s
-    return max(60, present_s + change_s)  # 0 would lift the limit
-
-
-def _update_instruction(settings: Options, entry: ListingEntry) -> instructions.Update:
-    """The instruction for `scontrol update`."""
-    unknown = settings.keys() - {"timelimit", "starttime", "nice", "arraytaskthrottle"}
-    if unknown:
-        raise InvalidInput(
-            f"updating {min(unknown)} is not supported; try TimeLimit, StartTime, Nice or ArrayTaskThrottle"
-        )
-
-    changes = instructions.Update()
-    if "timelimit" in settings:
-        changes = replace(changes, time_limit=_new_time_limit_s(settings["timelimit"], entry.job.limit_s))
-    if "starttime" in settings:
-        changes = replace(changes, start_at=cluster.unix_time_s(settings["starttime"], is_future=True))
-    if "nice" in settings:
-        changes = replace(changes, nice=read_nice(settings))
-    if "arraytaskthrottle" in settings:
-        if len(entry.job.request.layout) > 1:
-            raise InvalidInput("ArrayTaskThrottle of an array on several nodes is not supported; submit it anew")
-        changes = replace(changes, max_running=read_count(settings, "arraytaskthrottle", least=0))
-    return changes
-
-
-async def _change_jobs(client: Client, verb: str, entries: Sequence[ListingEntry], settings: Options) -> None:
-    for job, group in groupby(entries, lambda entry: entry.job):
-        job_entries = list(group)
-        _check_change(verb, job, job_entries)
-
-        # `requeuehold` holds first, or the job could start again in between.
-        if verb == "update":
-            changes = _update_instruction(settings, job_entries[0])
-            if changes.time_limit is not None:
-                partition = job.request.partition
-                await cluster.ask_time_limit_s(
-                    client, int(changes.time_limit), partition, framework_id=job.framework_id
-                )
-            await cluster.instruct(client, job, changes)
-        elif verb in ("hold", "requeuehold", "release"):
-            await cluster.instruct(client, job, instructions.Update(hold=verb != "release"))
-            if verb == "release" and job.is_held_by_restore:
-                raise InvalidInput(f"Job {job.number} is still {RESTORE_ADVICE}")
-
-        if verb in ("requeue", "requeuehold"):
-            running = [entry for entry in job_entries if entry.state == RUNNING]
-            tasks = [task_id_of(instance, entry.attempt) for entry in running for instance in entry.instances]
-            if tasks:
-                await cluster.instruct(client, job, instructions.Requeue(tuple(tasks)))
-
-
-def _check_change(verb: str, job: SlurmJobRow, entries: Sequence[ListingEntry]) -> None:
-    if not any(entry.state in LIVE for entry in entries):
-        raise InvalidInput(f"Job has already finished for job {job.number}; submit it anew")
-
-    is_partial = sum(len(entry.indexes) for entry in entries) < len(job.request.indexes())
-    if is_partial and verb != "requeue":
-        raise InvalidInput(f"{verb} of single tasks of an array is not supported; give {job.number}")
-    if verb.startswith("requeue") and not job.request.may_requeue:
-        raise InvalidInput(f"Requested operation is presently disabled for job {job.number}: it has --no-requeue")
-
-
 def _move_to_top(words: Sequence[str]) -> None:
     text, settings = _split_ids_and_settings(words)
     if settings or not text:
@@ -335,7 +263,7 @@ def _move_to_top(words: Sequence[str]) -> None:
 
     jobs = []
     for job, entries in groupby(_entries(text), lambda entry: entry.job):
-        _check_change("top", job, list(entries))
+        check_whole_live_job("top", job, list(entries))
         jobs.append(job)
 
     ordered = [job.framework_id for job_id in parse_ids(text) for job in jobs if job_id.select(job)]
@@ -377,19 +305,28 @@ def _read_keyword(table: Table, text: str) -> str:
 
 
 def _change(verb: str, words: Sequence[str]) -> None:
-    text, settings = _split_ids_and_settings(words)
+    is_requeue = verb.startswith("requeue")
+    only_incomplete = is_requeue and [word.lower() for word in words[:1]] == ["incomplete"]
+    text, settings = _split_ids_and_settings(words[1:] if only_incomplete else words)
     if not text:
         raise InvalidInput(f"{verb} needs a job, as in JobId=7; for hosts see: mesos-actor help drain")
     if settings and verb != "update":
         raise InvalidInput(f"{verb} with {min(settings)}= is not supported; give only the ids of jobs")
-    if "time" in settings:
-        settings["timelimit"] = settings.pop("time")
+    if verb == "update" and not settings:
+        raise InvalidInput("No changes specified; add a key, as in TimeLimit=2:00:00")
+    settings = read_keys(settings)
 
     entries = _entries(text)
-    if verb.startswith("requeue") and "SLURM_JOB_ID" in os.environ:
+    if only_incomplete:
+        running = {entry.job for entry in entries if entry.state == RUNNING}
+        entries = [entry for entry in entries if entry.job in running]
+    if is_requeue and "SLURM_JOB_ID" in os.environ:
         # The job's own SIGTERM may overtake the answer, and submitit would record the job as failed.
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    cluster.connection().ask(lambda client: _change_jobs(client, verb, entries, settings))
+
+    omissions = cluster.connection().ask(lambda client: change_jobs(client, verb, entries, settings, only_incomplete))
+    if omissions:
+        raise InvalidInput("\nscontrol: error: ".join(omissions))
 
 
 def main(options: Options, words: list[str]) -> None:

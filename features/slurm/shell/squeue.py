@@ -84,7 +84,7 @@ FIELDS = [
     Field[ListingEntry]("P", "Partition", "PARTITION", lambda entry: entry.job.request.partition),
     Field[ListingEntry]("a", "Account", "ACCOUNT", lambda entry: entry.job.request.account or NULL),
     Field[ListingEntry]("q", "QOS", "QOS", formats.qos),
-    Field[ListingEntry]("k", "Comment", "COMMENT", lambda entry: entry.job.request.comment or NULL),
+    Field[ListingEntry]("k", "Comment", "COMMENT", lambda entry: entry.comment or NULL),
     Field[ListingEntry]("o", "Command", "COMMAND", lambda entry: entry.job.request.command),
     Field[ListingEntry]("Z", "WorkDir", "WORK_DIR", lambda entry: entry.job.request.directory),
     Field[ListingEntry]("t", "StateCompact", "ST", lambda entry: STATES.get(entry.state, "F")),

@@ -9,7 +9,12 @@ from typing import Any
 from mesos_actor.features.slurm.known_options import variables
 from mesos_actor.features.slurm.known_options.fields import SACCT_EMPTY, SSHARE_EMPTY
 from mesos_actor.features.slurm.known_options.jobs import JOB_ROWS
-from mesos_actor.features.slurm.known_options.queries import SCONTROL_COMMANDS, SCONTROL_SUBJECTS
+from mesos_actor.features.slurm.known_options.queries import (
+    SCONTROL_COMMANDS,
+    SCONTROL_KEYS,
+    SCONTROL_REQUEUE_STATES,
+    SCONTROL_SUBJECTS,
+)
 from mesos_actor.features.slurm.known_options.rows import Option, Row, Table, done, harmless
 from mesos_actor.features.slurm.listing import OCCURRING_STATES, STATES
 from mesos_actor.features.slurm.shell import sacct, sinfo, squeue, sstat
@@ -104,7 +109,13 @@ def _command_section(command: str, table: Table) -> list[str]:
         lines += [f"Variables: {', '.join(pairs)}.", ""]
 
     if command == "scontrol":
-        for subject, keywords in (("commands", SCONTROL_COMMANDS), ("`show`", SCONTROL_SUBJECTS)):
+        tables = {
+            "commands": SCONTROL_COMMANDS,
+            "`show`": SCONTROL_SUBJECTS,
+            "keys of `update`": SCONTROL_KEYS,
+            "states for `requeue`": SCONTROL_REQUEUE_STATES,
+        }
+        for subject, keywords in tables.items():
             lines += _table(subject, [row._replace(words=row.words.replace(",", " ")) for row in keywords.rows])
 
     for listing, rows in field_rows().items():

@@ -59,3 +59,52 @@ def test_the_queue_has_times_and_can_be_reordered(env: dict[str, str], tmp_path:
     cancel_all(env)
 
     assert output.split() == ["30", "60", "90", "n[1-2]", "100", "Nice=7", "SchedNodeList=n[1-2]", "R"], errors
+
+
+COUNTDOWN = """
+script <<'END'
+left=$(squeue -h -j "$me" -o %k)
+echo "$left" >>seen$SLURM_ARRAY_TASK_ID
+[ "$left" -gt 1 ] && [ "${SLURM_RESTART_COUNT:-0}" -lt 4 ] || exit 0
+scontrol update JobId="$me" Comment=$((left - 1))
+scontrol requeue "$me"
+sleep 100
+END
+sed -i '1a me=${SLURM_ARRAY_JOB_ID:+${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID}; me=${me:-$SLURM_JOB_ID}' job
+ended $(submit --comment=3 job),$(submit --comment=2 --array=0-1 job)
+cat seen seen0 seen1
+"""
+
+
+def test_a_job_that_requeues_itself_counts_down_in_its_comment(env: dict[str, str], tmp_path: Path) -> None:
+    output, errors = run_case(FUNCTIONS + COUNTDOWN, tmp_path / "case", env)
+
+    assert output.split() == ["3", "2", "1", "2", "1", "2", "1"], errors
+
+
+LEFT_OUT = """
+over=$(submit --wrap 'exit 1')
+array=$(submit --array=0-1 -t 10 --wrap 'i=$SLURM_ARRAY_TASK_ID; echo ran >>seen$i; [ $i = 1 ] && sleep 99')
+ended $over
+eventually FAILED sacct -nXP -j ${array}_0 -o State
+eventually ran cat seen1
+scontrol requeue $over,$array 2>said; echo $?
+sed "s/job $over /job OVER /; s/job ${array}_/job ARRAY_/" said
+eventually 2 grep -c ran seen1
+scontrol requeue Incomplete $over,$array; echo $?
+eventually 3 grep -c ran seen1
+scontrol update JobId=$array TimeLimit-=1 Name=renamed 2>/dev/null
+scontrol update JobId=$array StartTime=now+60 2>&1 | grep -o 'no longer pending'
+squeue -h -j $array -o '%j %l'
+cat seen0
+"""
+
+
+def test_scontrol_changes_what_it_can_and_names_the_rest(env: dict[str, str], tmp_path: Path) -> None:
+    output, errors = run_case(FUNCTIONS + LEFT_OUT, tmp_path / "case", env)
+    cancel_all(env)
+
+    finished = "scontrol: error: Job has already finished for job"
+    advice = "(FAILED), which is not requeued; submit it anew with sbatch"
+    left_out = [f"{finished} OVER {advice}", f"{finished} ARRAY_[0] {advice} --array=0"]
+    assert output.splitlines() == ["1", *left_out, "0", "no longer pending", "renamed 9:00", "ran"], errors

@@ -45,7 +45,7 @@ def _identity(entry: ListingEntry) -> JsonObject:
         "name": job.request.name,
         "user_name": job.user,
         "account": job.request.account,
-        "comment": job.request.comment,
+        "comment": entry.comment,
         "cluster": CLUSTER_NAME,
     }
 

@@ -29,6 +29,7 @@ from mesos_actor.isolation.checks.factory import checks_port
 from mesos_actor.isolation.composing import ComposingContainerizer, find, image_types_of
 from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
 from mesos_actor.isolation.devices.selection import GpuSelection
+from mesos_actor.isolation.disk.inputs import FetchedInputs
 from mesos_actor.isolation.disk.sync import SyncPort
 from mesos_actor.isolation.disk.volumes import VolumesPort, check_disks
 from mesos_actor.isolation.exec_sessions.port import ExecPort
@@ -136,6 +137,7 @@ class AgentAssembly:
         self._log = log
         self.downloads = Downloads(config.agent_settings())
         self._workdirs = WorkdirsPort()
+        self._fetched_inputs = FetchedInputs()
         self._transport = transport
         self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None
@@ -179,7 +181,7 @@ class AgentAssembly:
         has_keys = keys is not None and (config.http or not self._has_master)
         if has_keys:
             runtime.add_port("keys", KeysPort(self._transport, self._has_master))
-        runtime.add_port("sync", SyncPort(work_dir))
+        runtime.add_port("sync", SyncPort(work_dir, self._fetched_inputs))
         runtime.add_port("volumes", VolumesPort(work_dir))
         transfers = TransfersPort(
             work_dir, lambda: self._transport().routes, lambda: self.config.agent_settings().disk_low_bytes
@@ -268,6 +270,7 @@ class AgentAssembly:
                 self.config.volume_roots if self.config.confine_all else None,
                 hidden,
                 download_workdir=self._workdirs.download,
+                note_inputs=self._fetched_inputs.note,
             ),
             find_shortcut=partial(plan_shortcut, hostname=settings.hostname),
             find_address=ClusterAddress(self._cluster_hosts).get,

@@ -4,6 +4,8 @@ Each file is synced by itself, because syncfs(2) would also wait for all that th
 many files are begun together, and tasks that end together have a thread each. So they share the commits of the file
 system's journal, and no task waits behind another's large file. Only the short tasks of a job's queues share a thread.
 They also share one syncfs, while the host has so little to write that no neighbour can delay them much.
+
+A task's inputs are not synced unless it changes, moves or declares them (inputs.py).
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from mesos_actor.isolation.confinement import syscalls
+from mesos_actor.isolation.disk.inputs import NO_INPUTS, FetchedInputs, Inputs, place_of
 from mesos_actor.isolation.disk.quota import XFS_MAGIC, magic_of
 from mesos_actor.isolation.disk.space import keep_write_errors, sync_file_system
 from mesos_actor.isolation.inside import closed_after, open_inside
@@ -128,35 +131,52 @@ class _TreeSync:
         self._open: list[int] = []
         self._count = 0
 
-    def add_top(self, top: Path, changed_since_s: float, without: Collection[str] = ()) -> None:
-        """Add what has changed in a tree since this Unix time. `without` names entries at its top to leave out."""
+    def add_top(
+        self, top: Path, changed_since_s: float, without: Collection[str] = (), inputs: Inputs = NO_INPUTS
+    ) -> None:
+        """Add what has changed in a tree since this Unix time, apart from `inputs`. `without` names entries at its top
+        to leave out.
+        """
         self._changed_since_s = changed_since_s
         with closed_after(os.open(top, _OPEN | os.O_DIRECTORY)) as directory:
-            self.add_tree(directory, without=without)
+            self.add_tree(directory, inputs, without=without)
 
-    def add_tree(self, directory: int, depth: int = 0, without: Collection[str] = ()) -> None:
+    def add_tree(self, directory: int, inputs: Inputs, depth: int = 0, without: Collection[str] = ()) -> None:
         if depth > MAX_DEPTH:
             raise OSError(errno.E2BIG, "too deep")
 
         found = os.fstat(directory)
+        count_before = self._count
         with os.scandir(directory) as entries:
             for entry in entries:
                 if entry.name in without:
                     continue
                 try:
-                    self._add_entry(directory, entry, found.st_dev, depth)
+                    self._add_entry(directory, entry, found, inputs, depth)
                 except OSError as error:
                     if error.errno not in _VANISHED:
                         raise
-        if found.st_ctime >= self._changed_since_s:
+        leads_to_news = inputs is not NO_INPUTS and self._count > count_before
+        if leads_to_news or self._is_new(found, inputs):
             self.add(os.dup(directory))
 
-    def _add_entry(self, directory: int, entry: os.DirEntry[str], device: int, depth: int) -> None:
+    def _is_new(self, found: os.stat_result, inputs: Inputs) -> bool:
+        return found.st_ctime >= max(self._changed_since_s, inputs.until_s)
+
+    def _add_entry(
+        self, directory: int, entry: os.DirEntry[str], parent: os.stat_result, inputs: Inputs, depth: int
+    ) -> None:
         found = entry.stat(follow_symlinks=False)
-        if stat.S_ISDIR(found.st_mode) and found.st_dev == device:
+        if entry.name.startswith(inputs.result_prefixes):
+            inputs = NO_INPUTS
+
+        if stat.S_ISDIR(found.st_mode) and found.st_dev == parent.st_dev:
+            # The files in a directory that was moved keep their times, but are results now.
+            if self._is_new(found, inputs) and place_of(parent.st_ino, entry) not in inputs.places:
+                inputs = NO_INPUTS
             with closed_after(open_inside(directory, entry.name, _OPEN | os.O_DIRECTORY)) as inner:
-                self.add_tree(inner, depth + 1)
-        elif stat.S_ISREG(found.st_mode) and found.st_ctime >= self._changed_since_s:
+                self.add_tree(inner, inputs, depth + 1)
+        elif stat.S_ISREG(found.st_mode) and self._is_new(found, inputs):
             descriptor = open_inside(directory, entry.name, _OPEN)
             if found.st_size and found.st_dev != self._together:
                 syscalls.begin_writeback(descriptor)
@@ -221,7 +241,7 @@ def sync_tree(top: Path, changed_since_s: float, parents: int = 0) -> None:
         tree.add_parents(top, parents)
 
 
-def _sync_sandboxes(changed_since_s: Mapping[Path, float], parents: int) -> list[Path]:
+def _sync_sandboxes(changed_since_s: Mapping[Path, float], parents: int, fetched: FetchedInputs) -> list[Path]:
     """Like `sync_tree`, for sandboxes of one job. Returns those that exist: an empty sandbox is removed at once."""
     found = list(changed_since_s)
     job = found[0].parent
@@ -230,7 +250,7 @@ def _sync_sandboxes(changed_since_s: Mapping[Path, float], parents: int) -> list
             # An empty stream is no more than an entry of the directory.
             silent = [stream for stream in STREAMS if is_empty(str(sandbox), stream)]
             try:
-                tree.add_top(sandbox, since_s, without=(*silent, *TEMPORARY.values()))
+                tree.add_top(sandbox, since_s, without=(*silent, *TEMPORARY.values()), inputs=fetched.take(sandbox))
             except FileNotFoundError:
                 found.remove(sandbox)
         if found:
@@ -265,8 +285,9 @@ class SyncPort:
     containers bounds those that wait. Also serves SyncOutput.
     """
 
-    def __init__(self, work_dir: Path) -> None:
+    def __init__(self, work_dir: Path, fetched: FetchedInputs | None = None) -> None:
         self._work_dir = work_dir.absolute()
+        self._fetched = fetched or FetchedInputs()
         #: Directory -> its last sync, the oldest first. So a volume's old files are not synced after every task.
         self._synced: dict[Path, _Moment] = {}
         #: The requests of each job that wait for others.
@@ -341,7 +362,8 @@ class SyncPort:
         try:
             sandboxes = [Path(sandbox_of(self._work_dir, job, name)) for name in dict.fromkeys(names)]
             parents = 1 if sandboxes[0].parent in self._synced else 2  # the job's own directory is new only once
-            synced = _sync_sandboxes({sandbox: self._changed_since_s(sandbox) for sandbox in sandboxes}, parents)
+            changed_since_s = {sandbox: self._changed_since_s(sandbox) for sandbox in sandboxes}
+            synced = _sync_sandboxes(changed_since_s, parents, self._fetched)
             if synced:
                 synced.append(synced[0].parent)
 

@@ -264,6 +264,10 @@ class Sources(NamedTuple):
     download_workdir: Callable[[Uri, FrameworkId, Path, threading.Event], Opened] = _refuse_workdir
     """Returns a job's verified archive from the masters, as a file without a name in the directory."""
     framework_id: FrameworkId = FrameworkId("")
+    note_inputs: Callable[[str, tuple[str, ...]], None] = lambda _sandbox, _results: None
+    """Gets a sandbox whose fetch has ended, and `results`."""
+    results: tuple[str, ...] = ()
+    """The paths that the task declares as its results."""
 
     def of(self, launch: LaunchContainer) -> Sources:
         """Return these sources with the rules for the launch's privacy and connections."""
@@ -273,6 +277,7 @@ class Sources(NamedTuple):
             connects_as_user=as_user,
             avoids_loopback=launch.avoids_loopback,
             framework_id=launch.framework_id,
+            results=launch.command.results,
         )
 
     def rules_for(self, reader: Reader | None) -> ReadRules:
@@ -342,6 +347,7 @@ def fetch(
                     name, source = _open_local(uri, sources.rules_for(reader))
                 with source:
                     _store(uri, name, source, sandbox, target, user, cancelled)
+    sources.note_inputs(sandbox, sources.results)
 
 
 def write_carried(uris: Iterable[Uri], sandbox: str, owner: tuple[int, int] | None, disk_bytes: int) -> None:

@@ -16,7 +16,7 @@ import msgspec
 
 from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree
 from mesos_actor.isolation.images.tar import ByteSource
-from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper
+from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper, zygote_with
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst")
 """The suffixes of file names that are unpacked as tar archives."""
@@ -183,6 +183,7 @@ def is_zip(name: str, start: bytes) -> bool:
 
 
 _PROGRAM = "from mesos_actor.isolation.pipeline.archive import main; main()"
+_ZYGOTE = zygote_with("mesos_actor.isolation.pipeline.archive")
 
 
 class ArchiveRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -202,4 +203,4 @@ def unpack_in_helper(
 ) -> int:
     """Unpack the open file `archive`, or without `is_file` the stream. Blocks; ends the process when `cancelled` is
     set. Returns how many bytes were written. Raises FetchError, OSError."""
-    return int(run_in_helper(_PROGRAM, request, archive, sandbox, cancelled, is_file=is_file))
+    return int(run_in_helper(_PROGRAM, request, archive, sandbox, cancelled, is_file=is_file, zygote=_ZYGOTE))

@@ -19,12 +19,13 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from typing import IO, Any
+from typing import IO, Any, cast
 
 import msgspec
 
 from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.images.tar import ByteSource
+from mesos_actor.isolation.pipeline.forked_helper import ForkedHelper, Zygote
 from mesos_actor.runtime.own_python import own_python, with_packages
 
 MAX_SECONDS = 1_800
@@ -37,6 +38,8 @@ MAX_FETCHED_BYTES = 16 << 30
 """The most bytes that are fetched into one sandbox, whatever the task's `disk`."""
 TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 """The HTTP statuses that mean a temporary error (SourceAway)."""
+_PACKAGES = ("msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
+_Process = subprocess.Popen[bytes] | ForkedHelper
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18
 _PIPE_BYTES = 1 << 20
@@ -70,6 +73,11 @@ class SourceAway(FetchError):
         self.retry_after_s = retry_after_s
 
 
+def zygote_with(module: str) -> Zygote:
+    """Return a zygote for the helpers that need `module`. That pays for a helper that each task of a sweep runs."""
+    return Zygote(module, _PACKAGES, _MALLOC_SETTINGS)
+
+
 def run_in_helper(
     program: str,
     request: Any,
@@ -79,24 +87,29 @@ def run_in_helper(
     *,
     is_file: bool,
     has_advanced: Callable[[], bool] = lambda: False,
+    zygote: Zygote | None = None,
 ) -> Any:
     """Run `program`, Python code that ends by calling `answer`, with `request` in the directory `cwd`.
     `source` is its standard input: an open file, or a stream to pipe in if `is_file` is False. Blocks, and kills the
     process when `cancelled` is set. The time limit begins again whenever `has_advanced`, which is polled, says so.
-    Returns the reply.
+    With a `zygote`, the process is a fork of that. Returns the reply.
 
     Raises FetchError, OSError if the process cannot start, and any error from reading `source`.
     """
-    program = with_packages(program, "msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
-    command, env = own_python("-c", program, env={**_MALLOC_SETTINGS, "ORDER": msgspec.json.encode(request).decode()})
-    process = subprocess.Popen(
-        command,
-        stdin=source if is_file else subprocess.PIPE,  # type: ignore[arg-type]
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        cwd=cwd,
-        env=env,
-    )
+    order = msgspec.json.encode(request).decode()
+    process: _Process
+    if zygote is None:
+        command, env = own_python("-c", with_packages(program, *_PACKAGES), env={**_MALLOC_SETTINGS, "ORDER": order})
+        process = subprocess.Popen(
+            command,
+            stdin=source if is_file else subprocess.PIPE,  # type: ignore[arg-type]
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            cwd=cwd,
+            env=env,
+        )
+    else:
+        process = ForkedHelper(zygote, program, order, cast("IO[bytes]", source) if is_file else None, cwd)
     with process:
         try:
             if not is_file:
@@ -118,7 +131,7 @@ def run_in_helper(
     return answer["result"]
 
 
-def _pass_on(source: ByteSource, process: subprocess.Popen[bytes], cancelled: threading.Event) -> None:
+def _pass_on(source: ByteSource, process: _Process, cancelled: threading.Event) -> None:
     assert process.stdin is not None
     os.set_blocking(process.stdin.fileno(), False)
     with contextlib.suppress(PermissionError):  # above the user's limit, the pipe stays small and is only slower
@@ -144,9 +157,7 @@ def _write_all(pipe: int, data: bytes, cancelled: threading.Event) -> None:
             raise FetchError(f"it takes more than {MAX_SECONDS} s")
 
 
-def _end_of(
-    process: subprocess.Popen[bytes], cancelled: threading.Event, has_advanced: Callable[[], bool]
-) -> tuple[bytes, bytes]:
+def _end_of(process: _Process, cancelled: threading.Event, has_advanced: Callable[[], bool]) -> tuple[bytes, bytes]:
     began_s = time.monotonic()
     while True:
         if cancelled.is_set():
@@ -160,7 +171,7 @@ def _end_of(
                 raise FetchError(f"it takes more than {MAX_SECONDS} s") from None
 
 
-def _why(status: int, err: bytes) -> str:
+def _why(status: int | None, err: bytes) -> str:
     if status == -signal.SIGXCPU:
         return f"it takes more than {MAX_SECONDS} s of processor time"
     last = err.decode(errors="replace").strip().rpartition("\n")[2]

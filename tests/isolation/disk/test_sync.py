@@ -11,12 +11,14 @@ import shutil
 import struct
 import subprocess
 import threading
+import time
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
 
 from mesos_actor.isolation.disk import space, sync
+from mesos_actor.isolation.disk.inputs import FetchedInputs
 from mesos_actor.isolation.empty_sandboxes import find_tombstone, remove_empty
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
@@ -47,9 +49,11 @@ class Agent:
     def close(self) -> None:
         """It holds nothing."""
 
-    async def first_answer(self, work_dir: Path, requests: tuple[Message, ...]) -> Message:
+    async def first_answer(
+        self, work_dir: Path, requests: tuple[Message, ...], fetched: FetchedInputs | None
+    ) -> Message:
         runtime = Runtime()
-        runtime.add_port("sync", sync.SyncPort(work_dir))
+        runtime.add_port("sync", sync.SyncPort(work_dir, fetched))
         runtime.add_port("agent", self)
         async with runtime, asyncio.timeout(PATIENCE_S):
             for request in requests:
@@ -57,8 +61,8 @@ class Agent:
             return await self._answers.get()
 
 
-def first_answer(work_dir: Path, *requests: Message) -> Message:
-    return asyncio.run(Agent().first_answer(work_dir, requests))
+def first_answer(work_dir: Path, *requests: Message, fetched: FetchedInputs | None = None) -> Message:
+    return asyncio.run(Agent().first_answer(work_dir, requests, fetched))
 
 
 def write(path: Path) -> None:
@@ -112,6 +116,40 @@ def test_a_tasks_files_outlive_a_power_cut_and_a_neighbours_are_not_waited_for(d
 
     assert answer == FilesSynced(1, TASK)
     assert whole_after_power_cut(disk) == own
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("script", "results", "expected"),
+    [
+        ("true", (), set()),
+        ("cat top >code/lib/new", (), {"code/lib/new"}),
+        ("cat top >code/a", (), {"code/a"}),
+        ("mv code/a code/c", (), {"code/c"}),
+        ("mv code out; touch out/log", (), {"out/a", "out/lib/b"}),
+        ("mv code/lib .", (), {"lib/b"}),
+        ("true", ("code/lib", "t%a"), {"code/lib/b", "top"}),
+        ("true", (".",), {"code/a", "code/lib/b", "top"}),
+    ],
+)
+def test_of_the_inputs_only_those_are_synced_that_have_become_results(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, results: tuple[str, ...], expected: set[str]
+) -> None:
+    sandbox = tmp_path / "sandboxes/job/task"
+    for name in ("code/a", "code/lib/b", "top"):
+        write(sandbox / name)
+    time.sleep(0.03)  # the clock of files ticks at least every 10 ms
+    fetched = FetchedInputs()
+    fetched.note(str(sandbox), results)
+    subprocess.run(["sh", "-ec", script], cwd=sandbox, check=True)
+    synced: set[Path] = set()
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.add(Path(f"/proc/self/fd/{descriptor}").readlink()))
+
+    answer = first_answer(tmp_path, SyncFiles(1, JOB, TASK), fetched=fetched)
+
+    assert answer == FilesSynced(1, TASK)
+    assert {str(path.relative_to(sandbox)) for path in synced if path.is_file() and path.stat().st_size} == expected
+    assert synced >= {sandbox / parent for name in expected for parent in Path(name).parents}
 
 
 @pytest.mark.slow

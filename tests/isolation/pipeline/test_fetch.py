@@ -11,7 +11,6 @@ import select
 import socket
 import ssl
 import stat
-import subprocess
 import tempfile
 import threading
 import zipfile
@@ -435,19 +434,14 @@ def test_an_archive_is_unpacked_by_a_process_of_its_own_with_the_rights_of_the_t
     uris = [Uri("/etc/hostname", output_file="d/here"), Uri(str(path), extract=True, output_file="below")]
     nobody = (65_534, 65_534) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
     owner = (nobody[0], nobody[1], Reader(nobody[0], [nobody[1]])) if os.geteuid() == 0 else None
-    started: list[int] = []
-    popen = subprocess.Popen
+    report = "import os; open('process', 'w').write(f'{os.getpid()} {os.getuid()}')"
+    monkeypatch.setattr(fetch_target, "_PROGRAM", f"{fetch_target._PROGRAM}; {report}")
 
-    def start(*args: Any, **kwargs: Any) -> Any:
-        process = popen(*args, **kwargs)
-        if fetch_target._PROGRAM in args[0][-1]:  # another process reads the host's files
-            started.append(process.pid)
-        return process
-
-    monkeypatch.setattr(subprocess, "Popen", start)
     fetch(uris, str(sandbox), threading.Event(), owner)
 
-    assert len(started) == 1
+    pid, uid = map(int, (sandbox / "process").read_text().split())
+    assert pid != os.getpid()
+    assert uid == nobody[0]
     assert (sandbox / "below/d/link").read_bytes() == b"#!"
     assert {(path.lstat().st_uid, path.lstat().st_gid) for path in (sandbox, *sandbox.rglob("*"))} == {nobody}
 

@@ -43,6 +43,7 @@ DIRECTORY = "5"
 FIFO = "6"
 """The tar type flag of a named pipe."""
 _KNOWN = {b"\0": FILE, b"7": FILE, b"S": FILE, **{kind.encode(): kind for kind in "0123456"}}
+_END_BLOCK = bytes(BLOCK_BYTES)
 _LONG_NAME = b"L"
 _LONG_LINK = b"K"
 _PAX = b"x"
@@ -164,8 +165,13 @@ class TarReader:
         self._padding = 0
 
     def _exactly(self, size: int, where: str) -> bytes:
-        parts = []
-        missing = size
+        data = self._source.read(size) if size else b""
+        self.offset += len(data)
+        missing = size - len(data)
+        if not missing:
+            return data
+
+        parts = [data]
         while missing:
             data = self._source.read(missing)
             if not data:
@@ -173,19 +179,21 @@ class TarReader:
             self.offset += len(data)
             missing -= len(data)
             parts.append(data)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        return b"".join(parts)
 
     def _header(self) -> bytes | None:
-        first = self._source.read(BLOCK_BYTES)
-        if not first:
+        header = self._source.read(BLOCK_BYTES)
+        if not header:
             return None
-        self.offset += len(first)
-        header = first + self._exactly(BLOCK_BYTES - len(first), "a header")
-        if not header.strip(b"\0"):
+        self.offset += len(header)
+        if len(header) < BLOCK_BYTES:
+            header += self._exactly(BLOCK_BYTES - len(header), "a header")
+        if header == _END_BLOCK:
             return None
         told = self._number(header[148:156], "checksum")
         blank = header[:148] + b" " * 8 + header[156:]
-        if told != sum(blank) and told != sum(blank) - 256 * sum(byte > 127 for byte in blank):
+        total = sum(blank.translate(None, b"\0"))  # most of a header is zeros
+        if told != total and told != total - 256 * sum(byte > 127 for byte in blank):
             raise self._error(f"the header before byte {self.offset} is damaged: its checksum is wrong")
         return header
 
@@ -305,6 +313,11 @@ class TarReader:
 
     def _number(self, field: bytes, what: str) -> int:
         """An octal number, or a binary one marked by its first bit (GNU)."""
+        if field[:-1].isdigit() and not field[-1]:  # the usual form; an archive has several for each file
+            try:
+                return int(field[:-1], 8)
+            except ValueError:
+                raise self._error(f"the header before byte {self.offset} is damaged: {what} is {field!r}") from None
         if field[0] & 0x80:
             number = int.from_bytes(field, "big") & ((1 << (8 * len(field) - 1)) - 1)
             if field[0] & 0x40:

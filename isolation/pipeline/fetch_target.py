@@ -5,7 +5,6 @@ Archives are unpacked in a helper process that has only the permissions of the t
 
 from __future__ import annotations
 
-import contextlib
 import os
 import stat
 import threading
@@ -16,6 +15,7 @@ import msgspec
 
 from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree
 from mesos_actor.isolation.images.tar import ByteSource
+from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper, zygote_with
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst")
@@ -112,25 +112,26 @@ class FetchTarget:
         folder = self._place(parts)
         paid_bytes = self.entry_bytes
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-        with os.fdopen(os.open(parts[-1], flags, 0o600, dir_fd=folder), "wb") as file:
+        with closed_after(os.open(parts[-1], flags, 0o600, dir_fd=folder)) as file:  # a buffer costs more calls
             while chunk := source.read(_CHUNK_BYTES):
                 self._check()
                 self._spend(max(0, len(chunk) - paid_bytes))
                 paid_bytes = max(0, paid_bytes - len(chunk))
-                file.write(chunk)
-            file.flush()
-            self._give(file.fileno(), mode & _KEPT_MODE | 0o400, mtime_ns)
+                while chunk:
+                    chunk = chunk[os.write(file, chunk) :]
+            self._give(file, mode & _KEPT_MODE | 0o400, mtime_ns)
 
     def _place(self, parts: Parts) -> int:
         """Open the parent directory of a new entry, and ensure that the entry's name is free."""
         _check_name(parts)
         folder = self.directory(parts[:-1])
         self._spend(self.entry_bytes)
-        with contextlib.suppress(FileNotFoundError):
-            try:
-                os.unlink(parts[-1], dir_fd=folder)
-            except IsADirectoryError:
-                raise FetchError(f"{'/'.join(parts)!r} is a directory already") from None
+        try:
+            os.unlink(parts[-1], dir_fd=folder)
+        except FileNotFoundError:
+            return folder
+        except IsADirectoryError:
+            raise FetchError(f"{'/'.join(parts)!r} is a directory already") from None
         return folder
 
     def name_again(self, parts: Parts, original: Parts) -> None:

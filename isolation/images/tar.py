@@ -80,6 +80,7 @@ class TarEntry(msgspec.Struct, frozen=True, gc=False):
     """The archive omits the file's holes; `TarReader.read` returns them as zeros."""
     fraction_ns: int = 0
     """The part of its time below a second, which only a PAX header has."""
+    comment: bytes = b""
 
     @property
     def mtime_ns(self) -> int:
@@ -232,6 +233,7 @@ class TarReader:
             tuple((key.removeprefix(_XATTR), value) for key, value in pax.items() if key.startswith(_XATTR)),
             is_sparse,
             _fraction_ns(pax.get("mtime", b"")),
+            pax.get("comment", b""),
         )
 
     # -- sparse files -------------------------------------------------------------------------------------------------

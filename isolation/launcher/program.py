@@ -118,6 +118,10 @@ class Program(NamedTuple):
     """The program waits while `out` or `err` holds this much (output_relay.py); 0: it writes to them directly."""
     lease: int = 0
     """The program starts only while the lease of this number lasts (lease.py); 0: at any time."""
+    links: list[tuple[bytes, bytes]] = []
+    """The name and the absolute target of each link in a sent folder. The program starts only if it finds the targets.
+    Only its own process can tell: its root, its mounts and its rights differ from the agent's.
+    """
 
     @property
     def is_of_a_team(self) -> bool:

@@ -125,6 +125,20 @@ def change_directory(path: str) -> None:
         os.chdir(path)
 
 
+def _check_links(program: Program) -> None:
+    """Raise SpawnError for a link that leads nowhere. A program would often take that for an empty data set."""
+    for name, target in program.links:
+        try:
+            os.stat(target)
+        except OSError as error:
+            raise SpawnError(
+                "spawn",
+                f"the link {os.fsdecode(name)!r} leads to {os.fsdecode(target)!r}, which the task cannot reach on this "
+                f"host ({error.strerror}); to send the target along, make the link relative with `ln -sr`, or else "
+                "have git ignore the link",
+            ) from None
+
+
 def _is_for_the_shell(file: str) -> bool:
     """Whether a file that the kernel cannot execute is a script without a shebang. Otherwise the file or its
     interpreter is for another architecture, and a shell would report a syntax error."""
@@ -429,6 +443,7 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
         redirect_stream = _confinement()(confine, finish_entering, sandbox=sandbox) if confine else os.dup2
         if program.chdir:
             change_directory(program.chdir)
+        _check_links(program)
         file = resolve(program.argv[0], path)
         if program.output_files:
             from mesos_actor.isolation.launcher.output_files import redirect

@@ -21,8 +21,16 @@ from mesos_actor.isolation.images.blob import Blob, IsalError, decompressed
 from mesos_actor.isolation.images.directory import Parts
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
-from mesos_actor.isolation.pipeline.fetch_target import ArchiveRequest, FetchTarget, is_zip, relative_parts
+from mesos_actor.isolation.pipeline.fetch_target import (
+    ArchiveRequest,
+    FetchTarget,
+    Unpacked,
+    is_zip,
+    relative_parts,
+    sample_links,
+)
 from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, request_of
+from mesos_actor.protocol.validation.workdirs import REQUIRED_LINK
 
 MAX_MEMORY_BYTES = 256 << 20
 """Data memory limit of the helper. A zip with 200,000 members needs 115 MiB, `xz -9` needs 65 MiB."""
@@ -77,6 +85,8 @@ def _untar(source: Blob, target: FetchTarget, below: Parts, max_members: int) ->
             target.name_again(parts, below + relative_parts(entry.link, "member"))
         elif entry.kind == SYMLINK:
             target.link_later(parts, entry.link, entry.mtime_ns)
+            if entry.comment == REQUIRED_LINK.encode():
+                target.required_links.append(("/".join(parts)[-MAX_LINK_BYTES:], entry.link))
         else:
             raise FetchError(f"member {entry.name!r} is neither a file, a directory nor a link")
     if not archive.offset:
@@ -122,9 +132,10 @@ def main() -> None:
     """Entry point of the helper process."""
     request = msgspec.convert(request_of(), ArchiveRequest)
 
-    def work(archive: IO[bytes]) -> int:
+    def work(archive: IO[bytes]) -> Unpacked:
         with FetchTarget(".", request.max_bytes, lambda: None, entry_bytes=request.entry_bytes) as target:
             unpack(request.name, archive, target, request.below, request.max_members)
-            return request.max_bytes - target.left_bytes
+            links = [(os.fsencode(name), os.fsencode(to)) for name, to in sample_links(target.required_links)]
+            return Unpacked(request.max_bytes - target.left_bytes, links)
 
     answer(work, MAX_MEMORY_BYTES, request.user)

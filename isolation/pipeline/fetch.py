@@ -35,9 +35,11 @@ from mesos_actor.isolation.pipeline.fetch_context import current_context
 from mesos_actor.isolation.pipeline.fetch_target import (
     ArchiveRequest,
     FetchTarget,
+    Unpacked,
     is_archive,
     is_zip,
     relative_parts,
+    sample_links,
     unpack_in_helper,
 )
 from mesos_actor.isolation.pipeline.helper_process import MAX_FETCHED_BYTES, FetchError, SourceAway, run_in_helper
@@ -347,6 +349,7 @@ def fetch(
                     name, source = _open_local(uri, sources.rules_for(reader))
                 with source:
                     _store(uri, name, source, sandbox, target, user, cancelled)
+    current_context().required_links = sample_links(target.required_links)
     sources.note_inputs(sandbox, sources.results)
 
 
@@ -414,14 +417,15 @@ def _store(
         user=user,
     )
     if isinstance(source, HostFile):
-        target.left_bytes -= _unpack_host_file(source, request, sandbox, cancelled)
-        return
+        unpacked = _unpack_host_file(source, request, sandbox, cancelled)
+    else:
+        os.lseek(source.fileno(), 0, os.SEEK_SET)  # the helper shares the descriptor's position, not the buffer's
+        unpacked = unpack_in_helper(source, request, sandbox, cancelled)
+    target.left_bytes -= unpacked.size_bytes
+    target.required_links += [(os.fsdecode(name), os.fsdecode(to)) for name, to in unpacked.required_links]
 
-    os.lseek(source.fileno(), 0, os.SEEK_SET)  # the helper shares the descriptor's position, not the buffer's
-    target.left_bytes -= unpack_in_helper(source, request, sandbox, cancelled)
 
-
-def _unpack_host_file(source: HostFile, request: ArchiveRequest, sandbox: str, cancelled: threading.Event) -> int:
+def _unpack_host_file(source: HostFile, request: ArchiveRequest, sandbox: str, cancelled: threading.Event) -> Unpacked:
     """A tar archive is piped to its unpacker. A zip is read from its end, so it is first copied, like a download."""
     import tempfile  # most agents never unpack
 

@@ -39,6 +39,8 @@ class FetchContext:
         self.cancelled = threading.Event()
         self.progress: Progress | None = None
         """The progress of the running fetch."""
+        self.required_links: list[tuple[str, str]] = []
+        """The path and the target of the fetched links that must lead somewhere; see `Program.links`."""
         self._turns: tuple[threading.Semaphore, ...] = ()
         self._aborts: list[Callable[[], None]] = []
 

@@ -22,6 +22,8 @@ TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"
 """The suffixes of file names that are unpacked as tar archives."""
 ZIP_ENDINGS = (".zip",)
 """The suffixes of file names that are unpacked as zip archives."""
+MAX_CHECKED_LINKS = 100
+"""The most links whose targets are looked up before a task starts. A data set may consist of links."""
 _ZIP_MAGIC = (b"PK\3\4", b"PK\5\6")
 _CHUNK_BYTES = 1 << 20
 _KEPT_MODE = 0o775
@@ -60,6 +62,8 @@ class FetchTarget:
         entry_bytes: int = 0,
     ) -> None:
         self.entry_bytes = entry_bytes
+        self.required_links: list[tuple[str, str]] = []
+        """The path and the target of each link that must lead somewhere for the task."""
         self._tree = Tree(sandbox)
         self._bound_bytes = self.left_bytes = left_bytes
         self._check = check
@@ -173,6 +177,11 @@ class FetchTarget:
             self._give(self.directory(parts), mode & _KEPT_MODE | 0o500, mtime_ns)
 
 
+def sample_links(links: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Return at most MAX_CHECKED_LINKS, evenly spread."""
+    return links[:: len(links) // (MAX_CHECKED_LINKS + 1) + 1][:MAX_CHECKED_LINKS]
+
+
 def is_archive(name: str) -> bool:
     """Whether the name is that of an archive."""
     return name.endswith(TAR_ENDINGS + ZIP_ENDINGS)
@@ -199,9 +208,18 @@ class ArchiveRequest(msgspec.Struct, frozen=True, kw_only=True):
     entry_bytes: int = 0
 
 
+class Unpacked(msgspec.Struct, frozen=True):
+    """The reply to an ArchiveRequest."""
+
+    size_bytes: int
+    required_links: list[tuple[bytes, bytes]]
+    """A sample of `FetchTarget.required_links`. They are bytes, because a name need not be UTF-8."""
+
+
 def unpack_in_helper(
     archive: IO[bytes], request: ArchiveRequest, sandbox: str, cancelled: threading.Event, *, is_file: bool = True
-) -> int:
+) -> Unpacked:
     """Unpack the open file `archive`, or without `is_file` the stream. Blocks; ends the process when `cancelled` is
-    set. Returns how many bytes were written. Raises FetchError, OSError."""
-    return int(run_in_helper(_PROGRAM, request, archive, sandbox, cancelled, is_file=is_file, zygote=_ZYGOTE))
+    set. Raises FetchError, OSError."""
+    reply = run_in_helper(_PROGRAM, request, archive, sandbox, cancelled, is_file=is_file, zygote=_ZYGOTE)
+    return msgspec.convert(reply, Unpacked)

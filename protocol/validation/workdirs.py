@@ -18,6 +18,8 @@ WORKDIRS_LABEL = "mesos-actor/workdirs"
 """The label in which a job names its workdirs, one a line. The masters keep those until the job has ended."""
 MAX_WORKDIRS_PER_JOB = 32
 """The most workdirs that one job may name."""
+REQUIRED_LINK = "mesos-actor: a task needs this link's target"
+"""The PAX comment of an absolute link in a sent folder. The links of other archives may lead nowhere."""
 _NAME = r"sha256:([0-9a-f]{64}):([1-9][0-9]{0,9}):(.{0,300})"
 
 

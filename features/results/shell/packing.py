@@ -7,18 +7,19 @@ import os
 import stat
 import tempfile
 import time
+import zlib
 from collections.abc import Container, Generator, Mapping
 from functools import cached_property
 from itertools import islice
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, NamedTuple
+from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
 from mesos_actor.features.results.shell.listing import Entry, Listing, Omission
 from mesos_actor.features.results.shell.stamps import stamp_of
 from mesos_actor.isolation.pipeline.paths import TEMPORARY
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import size_text
-from mesos_actor.protocol.validation.workdirs import MAX_WORKDIR_BYTES
+from mesos_actor.protocol.validation.workdirs import MAX_WORKDIR_BYTES, REQUIRED_LINK
 from mesos_actor.runtime.progress import activity
 
 if TYPE_CHECKING:
@@ -32,6 +33,8 @@ MAX_MEASURED_PATHS = 1_000
 """The most ignored paths whose sizes are measured."""
 RESERVED_NAMES = ("stdin", "stdout", "stderr")
 """The file names that the sandbox itself uses, and that are therefore reserved in a workdir."""
+_GZIP_WBITS = 16 + zlib.MAX_WBITS
+"""With this, zlib writes the format of gzip, without a time."""
 
 
 class Purpose(NamedTuple):
@@ -169,15 +172,14 @@ class Folder:
 
     def pack(self, file: IO[bytes], level: int = 1) -> None:
         """Write the archive to `file`, compressed at gzip's `level`. Raises InvalidInput."""
-        import gzip  # an unchanged folder needs neither
-        import tarfile
+        import tarfile  # an unchanged folder does not need it
 
         entries = self.listing.entries
         first_names: dict[tuple[int, int], str] = {}
         with (
             self._explaining_errors(),
             activity(f"packing {self._top}") as progress,
-            gzip.GzipFile("", "wb", compresslevel=level, fileobj=file, mtime=0) as packed,
+            _gzipped(file, level) as packed,
             tarfile.open(fileobj=packed, mode="w") as archive,
         ):
             top = tarfile.TarInfo(".")  # an empty folder arrives too
@@ -203,6 +205,8 @@ class Folder:
         if entry.link:
             member.type = tarfile.SYMTYPE
             member.linkname = entry.link
+            if entry.link.startswith("/"):
+                member.pax_headers = {**member.pax_headers, "comment": REQUIRED_LINK}
         elif stat.S_ISDIR(entry.found.st_mode):
             member.type = tarfile.DIRTYPE
         elif entry.found.st_nlink > 1 and first_names.setdefault(identity, entry.name) != entry.name:
@@ -215,6 +219,33 @@ class Folder:
         with open(entry.path, "rb") as content:
             member.size = os.fstat(content.fileno()).st_size
             archive.addfile(member, content)
+
+
+class _GzipWriter:
+    """A file that compresses into another. After a failed write, `gzip.GzipFile` would print a traceback at the end."""
+
+    def __init__(self, file: IO[bytes], level: int) -> None:
+        self._file = file
+        self._compressor = zlib.compressobj(level, wbits=_GZIP_WBITS)
+        self._size_bytes = 0
+
+    def write(self, data: bytes) -> None:
+        self._size_bytes += len(data)
+        if compressed := self._compressor.compress(data):
+            self._file.write(compressed)
+
+    def tell(self) -> int:
+        return self._size_bytes
+
+    def finish(self) -> None:
+        self._file.write(self._compressor.flush())
+
+
+@contextlib.contextmanager
+def _gzipped(file: IO[bytes], level: int) -> Generator[Any]:
+    writer = _GzipWriter(file, level)
+    yield writer
+    writer.finish()
 
 
 def _measure(path: Path) -> tuple[int, bool]:

@@ -108,6 +108,7 @@ def samples(top: Path, base: Program) -> dict[str, Sample]:
         "reuse": Sample("another job", {}),
         "max_reused": Sample(100, {}),
         "lease": Sample(LEASE, {}),
+        "links": Sample([(b"data", b"/usr")], {}),
     }
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import os
 import sys
+from collections.abc import Iterator
 from typing import IO
 
 from mesos_actor.protocol.errors import InvalidInput
@@ -17,6 +18,7 @@ MAX_FILE_BYTES = 16 << 20
 """The largest text, unless its kind has a lower limit."""
 STANDARD_INPUT = "-"
 """The argument that stands for standard input in place of a file."""
+_PIECE_BYTES = 8 << 10
 
 
 def decode_text(data: bytes, name: str) -> str:
@@ -57,6 +59,23 @@ def read_argument(argument: str | os.PathLike[str]) -> str:
 def name_of(argument: str | os.PathLike[str]) -> str:
     """Return what messages call the file of `read_argument`."""
     return "standard input" if str(argument) == STANDARD_INPUT else str(argument)
+
+
+def stream_lines(stream: io.BufferedIOBase, max_line_chars: int) -> Iterator[str]:
+    """Yield the lines of a text that may be too large for the memory, each with its LF. What cannot be decoded becomes
+    U+FFFD. Raises InvalidInput for a longer line, and what the stream raises."""
+    import webencodings
+
+    pieces, _ = webencodings.iter_decode(iter(lambda: stream.read(_PIECE_BYTES), b""), webencodings.UTF8, "replace")
+    newlines = io.IncrementalNewlineDecoder(None, translate=True)
+    rest = ""
+    for piece in pieces:
+        *lines, rest = (rest + newlines.decode(piece)).split("\n")
+        yield from (line + "\n" for line in lines)
+        if len(rest) > max_line_chars:
+            raise InvalidInput(f"the next line has more than {max_line_chars:,} characters; split it")
+    if rest:
+        yield rest + "\n"
 
 
 def _read_stream(stream: IO[bytes], name: str, max_bytes: int) -> str:

@@ -6,20 +6,20 @@ SWF: Chapin et al., "Benchmarks and Standards for the Evaluation of Parallel Job
 from __future__ import annotations
 
 import gzip
-import io
 import math
 import re
 import zlib
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import role_error
 from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.runtime.user_text import stream_lines
+from mesos_actor.simulation.what_if.csv_rows import read_rows
 from mesos_actor.simulation.what_if.workload import HostGroup, LoggedJob, Size, Workload, parse_hosts
 
-CSV_COLUMNS = ["submit_s", "run_s", "limit_s", "tasks", "cpus", "mem_mib", "gpus", "user", "role"]
-"""The columns of a job log in our CSV format. The last is optional."""
 SWF_FIELDS = 18
 """The number of fields in a record of SWF."""
 SWF_PARTIAL_STATUSES = (2, 3, 4)
@@ -39,80 +39,82 @@ MAX_NUMBER = 1e15
 def read_log(path: Path, max_jobs: int = 0) -> Workload:
     """Return a log's hosts and its first `max_jobs` usable jobs; 0: all. Raises InvalidInput with a line's number."""
     reader = _LogReader()
-    for number, line in enumerate(_read_lines(path), 1):
-        try:
-            reader.read_line(line, f"line {number}")
-        except InvalidInput as error:
-            raise InvalidInput(f"{path}, line {number}: {error}") from None
-        if 0 < max_jobs <= len(reader.workload.jobs):
-            break
-    return reader.workload
-
-
-def _read_lines(path: Path) -> Iterator[str]:
     try:
         with path.open("rb") as file:
             content = gzip.GzipFile(fileobj=file) if file.peek(2).startswith(GZIP_MAGIC) else file
-            # The comments of old logs are in all sorts of encodings.
-            with io.TextIOWrapper(content, encoding="utf-8-sig", errors="replace") as text:
-                yield from iter(lambda: text.readline(MAX_LINE_CHARS), "")
+            reader.read(stream_lines(content, MAX_LINE_CHARS), max_jobs)
+    except InvalidInput as error:
+        raise InvalidInput(f"{path}, {reader.source}: {error}") from None
     except (OSError, EOFError, zlib.error) as error:
         cause = getattr(error, "strerror", None) or error
         raise InvalidInput(f"{path}: cannot be read: {cause}; name a log in SWF or CSV") from None
+    return reader.workload
 
 
 class _LogReader:
-    """A parser of a job log in SWF or CSV. The first record decides the format."""
+    """A parser of a job log in SWF or CSV. The first line that is no comment decides the format."""
 
     def __init__(self) -> None:
         self.workload = Workload()
-        self._is_csv: bool | None = None
+        #: The line that was read last.
+        self.source = "line 0"
 
-    def read_line(self, line: str, source: str) -> None:
-        if len(line) >= MAX_LINE_CHARS:
-            raise InvalidInput(f"has {MAX_LINE_CHARS:,} characters or more; write one job on each line")
-        line = line.strip()
-        if not line or line[0] in "#;":
-            self._read_comment(line[1:].strip())
+    def read(self, lines: Iterator[str], max_jobs: int) -> None:
+        records = self._without_comments(lines)
+        first = next(records, None)
+        if first is None:
             return
 
-        if self._is_csv is None:
-            self._is_csv = "," in line
-        if self._is_csv:
-            self._read_csv([field.strip() for field in line.split(",")], source)
-        else:
-            self._read_swf(line.split(), source)
+        is_swf = re.fullmatch(r"[\s\d.eE+-]+", first)
+        for record in chain([first], records) if is_swf else read_rows(first, records):
+            if isinstance(record, str):
+                self._read_swf(record.split(), self.source)
+            else:
+                self._read_csv(record, self.source)
+            if 0 < max_jobs <= len(self.workload.jobs):
+                break
+
+    def _without_comments(self, lines: Iterator[str]) -> Iterator[str]:
+        # A line of a table with semicolons begins with one if its first cell is empty.
+        has_semicolons = False
+        for number, line in enumerate(lines, 1):
+            self.source = f"line {number}"
+            has_semicolons |= bool(re.search(r';\s*"?run_s\b|\brun_s"?\s*;', line, re.IGNORECASE))
+            text = line.strip().removeprefix('"')
+            if text.startswith("#") or (text.startswith(";") and not has_semicolons):
+                self._read_comment(text[1:].strip())
+            elif line.strip():
+                yield line
 
     def _read_comment(self, text: str) -> None:
         if text.startswith("hosts:"):
-            self.workload.hosts += parse_hosts(text.removeprefix("hosts:").split())
+            # A spreadsheet divides the comment into cells, or quotes it, and fills up its row.
+            groups = re.sub(r"(?<=\w)[;\t](?!\d+x)", ",", text.removeprefix("hosts:").rstrip('",;\t'))
+            self.workload.hosts += parse_hosts(groups.split())
 
         # SWF lets a job use any processors, so its machine is one pool. MaxNodes only stands in for MaxProcs.
         found = re.match(r"(MaxProcs|MaxNodes)\s*:\s*([1-9]\d{0,7})\b", text)
         if found and (found[1] == "MaxProcs" or not self.workload.hosts):
             self.workload.hosts = [HostGroup(1, SWF_PROCESSOR.times(int(found[2])))]
 
-    def _read_csv(self, fields: list[str], source: str) -> None:
-        if len(fields) not in (len(CSV_COLUMNS) - 1, len(CSV_COLUMNS)):
-            raise InvalidInput(f"has {len(fields)} fields; write {','.join(CSV_COLUMNS[:-1])}, and optionally a role")
-        if fields == CSV_COLUMNS[: len(fields)]:
-            return
-
-        submit, run, limit, tasks, cpus, mem, gpus, user, *rest = fields
-        role = "".join(rest) or "*"
+    def _read_csv(self, row: dict[str, str], source: str) -> None:
+        role = row.get("role") or "*"
         problem = role_error(role)
         if problem:
             raise InvalidInput(problem)
+        # Only comments may be in other encodings, as those of old logs are. Two users must not become one.
+        if "\N{REPLACEMENT CHARACTER}" in row["user"]:
+            raise InvalidInput("is not UTF-8 text; save it as UTF-8")
 
-        size = Size(round(_number("cpus", cpus) * MILLI), _whole("mem_mib", mem, 1), _whole("gpus", gpus, 0))
+        cpus_milli = round(_number("cpus", row["cpus"]) * MILLI)
         job = LoggedJob(
             source=source,
-            user=user,
-            submit_s=_number("submit_s", submit),
-            run_times_s=(_number("run_s", run),),
-            size=size,
-            ranks=_whole("tasks", tasks, -1),
-            limit_s=max(0, math.ceil(_number("limit_s", limit))),
+            user=row["user"],
+            submit_s=_number("submit_s", row["submit_s"]),
+            run_times_s=(_number("run_s", row["run_s"]),),
+            size=Size(cpus_milli, _whole("mem_mib", row["mem_mib"], 1), _whole("gpus", row["gpus"], 0)),
+            ranks=_whole("tasks", row["tasks"], -1),
+            limit_s=max(0, math.ceil(_number("limit_s", row["limit_s"]))),
             role=role,
         )
         self.workload.add(job)

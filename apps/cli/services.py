@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -269,7 +270,8 @@ def import_file(
         content, notes = import_marathon(json.loads(text))
     except (ValueError, RecursionError, OverflowError, InvalidInput) as error:
         raise InvalidInput(f"{file}: {error}") from None
-    print(tomli_w.dumps(content), end="", flush=True)
+    tomli_w.dump(content, sys.stdout.buffer)  # TOML is UTF-8 in every locale
+    sys.stdout.flush()
     for line in notes:
         note(f"{file}: {line}")
 

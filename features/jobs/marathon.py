@@ -144,8 +144,10 @@ class _ServiceBuilder:
     def copy_fields(self, source: _Field, kind: Any, **keys: str) -> None:
         """Carry over the fields that only have another name here. `kind` is a value of their type."""
         for theirs, ours in keys.items():
-            if source[theirs]:
-                self.put(source[theirs], {ours: source[theirs].read(kind)})
+            field = source[theirs]
+            value = field.read(kind)
+            if field and field.is_touched():  # a value of another type stays unread, and is named for that
+                self.put(field, {ours: value})
 
     def convert_text(self, field: _Field, text: object) -> str:
         """Escape what would be one of our variables, and note those of Marathon that are not set here."""

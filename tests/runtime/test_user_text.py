@@ -13,6 +13,7 @@ from mesos_actor.apps.cli.submission.task_options import batch_from_options
 from mesos_actor.features.job_client.shell.configuration import with_configuration
 from mesos_actor.features.job_client.shell.job_file import JobFile
 from mesos_actor.features.job_client.shell.requirements import requirements_of
+from mesos_actor.features.slurm.shell import sbatch
 from mesos_actor.features.slurm.shell.inherited import read_node_files
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.user_text import decode_text, read_text
@@ -77,3 +78,11 @@ def test_a_file_may_be_as_large_as_its_limit(tmp_path: Path) -> None:
     assert read_text(tmp_path / "a", 5) == "12345"
     with pytest.raises(InvalidInput, match="larger than 4 bytes"):
         read_text(tmp_path / "a", 4)
+
+
+@pytest.mark.parametrize("form", sorted(SAVED_FORMS.keys() - {"unix"}))
+def test_a_script_that_the_kernel_would_misread_is_refused(form: str, tmp_path: Path) -> None:
+    (tmp_path / "job.sh").write_bytes(SAVED_FORMS[form]("#!/bin/sh\n#SBATCH --time=1\ntrue\n"))
+
+    with pytest.raises(InvalidInput, match=r"convert it with (dos|mac)2unix"):
+        sbatch.main({}, [str(tmp_path / "job.sh")])

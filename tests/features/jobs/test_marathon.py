@@ -127,3 +127,10 @@ def test_whatever_a_field_holds_the_result_is_valid_or_refused(definition: dict[
                 table, _ = import_marathon(definition)
             assert table is None or (service_spec(table) and tomli_w.dumps(table))
         holder[key] = before
+
+
+def test_a_number_in_quotes_is_named_and_does_not_become_zero() -> None:
+    table, notes = import_marathon({"id": "web", "cmd": "true", "cpus": "0.5", "mem": 64})
+
+    assert "cpus" not in table
+    assert notes == ["cpus: is not carried over"]

@@ -41,13 +41,13 @@ loses no update, but may repeat one, and `on_update` must tolerate duplicates.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, ClassVar, NamedTuple, Protocol, Self, cast
+from typing import Any, ClassVar, NamedTuple, Protocol, Self, TypeVar, cast
 
 from mesos_actor.actors.callback_names import check_callbacks, provide, provided
 from mesos_actor.actors.callbacks import Callbacks
 from mesos_actor.actors.framework_identity import FrameworkIdentity
 from mesos_actor.protocol.durations import duration_ms
-from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput, LocalError
 from mesos_actor.protocol.ids import (
     AgentId,
     ExecutorId,
@@ -57,6 +57,7 @@ from mesos_actor.protocol.ids import (
     Role,
     TaskId,
 )
+from mesos_actor.protocol.input_limits import take_all
 from mesos_actor.protocol.messages.containers import FileData, PullImage, SampleJob
 from mesos_actor.protocol.messages.hosts import InverseOffer
 from mesos_actor.protocol.messages.jobs import SubmitJob
@@ -92,6 +93,8 @@ from mesos_actor.protocol.messages.values import (
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation
 from mesos_actor.protocol.task_state import TaskState
+
+T = TypeVar("T")
 
 DEFAULT_REFUSE_S = 5.0
 """How long the rest of an accepted or declined offer is not offered again (Mesos: Filters.refuse_seconds)."""
@@ -352,13 +355,13 @@ class Framework(Callbacks):
         """
         driver = self._driving()
         launches = []
-        for operation in operations:
+        for operation in _listed(operations, "operations"):
             if isinstance(operation, Launch):
                 launches.append(operation)
             else:  # on the wire, a resource operation precedes a launch, which may be empty
                 launches.append(Launch((), preceded_by=operation))
 
-        tasks = tuple(tasks)
+        tasks = tuple(_listed(tasks, "tasks"))
         if tasks:
             launches.insert(0, Launch(tasks, OperationId(operation_id)))
         driver.accept(_as_offers(offers), tuple(launches), _ms("refuse_s", refuse_s))
@@ -385,7 +388,7 @@ class Framework(Callbacks):
             start_timeout_s: Seconds within which all tasks must be RUNNING.
             refuse_s: Seconds for which the unused resources are not offered again, unless `revive` is called.
         """
-        launches = [(offer, [_as_launch(task) for task in tasks]) for offer, tasks in parts]
+        launches = [(offer, list(map(_as_launch, _listed(tasks, "parts")))) for offer, tasks in _listed(parts, "parts")]
         self._driving().accept_gang(launches, _ms("refuse_s", refuse_s), _ms("start_timeout_s", start_timeout_s))
 
     def watch_gang(self, task_ids: Iterable[str], start_timeout_s: float = DEFAULT_GANG_START_S) -> None:
@@ -395,7 +398,9 @@ class Framework(Callbacks):
             task_ids: The ids of the gang's live tasks.
             start_timeout_s: Seconds within which all tasks must be RUNNING.
         """
-        self._driving().watch_gang([TaskId(task_id) for task_id in task_ids], _ms("start_timeout_s", start_timeout_s))
+        self._driving().watch_gang(
+            [TaskId(task_id) for task_id in _listed(task_ids, "task_ids")], _ms("start_timeout_s", start_timeout_s)
+        )
 
     def decline(
         self,
@@ -430,7 +435,7 @@ class Framework(Callbacks):
         Args:
             roles: Some of the framework's roles. Empty: all.
         """
-        self._driving().revive([Role(role) for role in roles])
+        self._driving().revive([Role(role) for role in _listed(roles, "roles")])
 
     def suppress(self, roles: Iterable[str] = ()) -> None:
         """Stop receiving offers until `revive`, for these roles or for all. A new subscription does not end it.
@@ -438,7 +443,7 @@ class Framework(Callbacks):
         Args:
             roles: Some of the framework's roles. Empty: all.
         """
-        self._driving().suppress([Role(role) for role in roles])
+        self._driving().suppress([Role(role) for role in _listed(roles, "roles")])
 
     def request_demand(self, demands: Iterable[Demand]) -> None:
         """Declare the tasks that wait for resources, replacing the previous demand. This bounds the wait for offers.
@@ -449,7 +454,7 @@ class Framework(Callbacks):
         Args:
             demands: One for each role and size of task.
         """
-        self._driving().request_demand(tuple(demands))
+        self._driving().request_demand(tuple(_listed(demands, "demands")))
 
     def kill(
         self, task_id: str, agent_id: str | None = None, grace_s: float | None = None, operation_id: str = ""
@@ -494,7 +499,7 @@ class Framework(Callbacks):
             return
 
         if not isinstance(tasks, Mapping):
-            tasks = dict.fromkeys(tasks, "")
+            tasks = dict.fromkeys(_listed(tasks, "tasks"), "")
         self._driving().reconcile({TaskId(task): AgentId(agent) for task, agent in tasks.items()})
 
     def send_signal(self, status: Status, number: int, operation_id: str) -> None:
@@ -721,7 +726,11 @@ def _as_offers(offers: Offer | OfferId | Iterable[Offer | OfferId]) -> tuple[Off
         return (offers,)
     if isinstance(offers, str):
         return (OfferId(offers),)
-    return tuple(offers)
+    return tuple(_listed(offers, "offers"))
+
+
+def _listed(items: Iterable[T], parameter: str) -> list[T]:
+    return take_all(items, parameter, error=LocalError)
 
 
 def milliseconds_of(field: str, duration: float | str) -> int:

@@ -21,6 +21,9 @@ from mesos_actor.protocol.messages.health import GPU_INTERVAL_US
 from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.runtime.config_values import refused
 
+MAX_DECLARED_GPUS = 4_096
+"""The most GPUs in a host's `resources`. The agent keeps a name and a state for each."""
+
 
 class Gpus(NamedTuple):
     """The GPUs of an agent."""
@@ -40,6 +43,8 @@ def _controls_host(isolation: str) -> bool:
 def gpus_of(config: StartConfig, isolation: str) -> Gpus:
     """Return the GPUs that an agent with this isolation may give out. Raises ConfigError."""
     count = -(-config.resources.scalar("gpus") // MILLI)
+    if count > MAX_DECLARED_GPUS:
+        raise refused("resources", f"gpus:{count}", f"is more than {MAX_DECLARED_GPUS:,} GPUs", "declare fewer")
     if config.visible_gpus and not count:
         raise refused("visible_gpus", ",".join(config.visible_gpus), "has no effect", "declare gpus in --resources")
 

@@ -36,6 +36,7 @@ from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed, batch
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.input_limits import take_all
 from mesos_actor.protocol.rows.jobs import Applied, JobRow
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
@@ -97,7 +98,7 @@ class Jobs:
             raise InvalidInput("submit takes one command, as a list or a line; for several groups, use apply")
         check_options(BATCH, keys)
 
-        program = program_name(command if isinstance(command, str) else " ".join(map(str, command)))
+        program = program_name(command if isinstance(command, str) else " ".join(_texts(command, "command")))
         keys |= {"name": group_name(name, program), "shell" if isinstance(command, str) else "command": command}
         if keys.get("each") is not None:
             keys["each"] = _texts(keys["each"], "each")
@@ -338,11 +339,11 @@ def _job_of(cluster: Connection, applied: Applied) -> Job:
 def _texts(values: Iterable[object], parameter: str) -> list[str]:
     if isinstance(values, str | bytes):  # each character would be taken for a value
         raise InvalidInput(f"{parameter}: give a list, such as [{values!r}]")
-    return [value.id if isinstance(value, Job) else str(value) for value in values]
+    return [value.id if isinstance(value, Job) else str(value) for value in take_all(values, parameter)]
 
 
 def _indexes_text(indexes: str | Iterable[int | str] | None) -> str | None:
-    return indexes if indexes is None or isinstance(indexes, str) else ",".join(map(str, indexes))
+    return indexes if indexes is None or isinstance(indexes, str) else ",".join(_texts(indexes, "indexes"))
 
 
 def _variable_names(names: Iterable[str]) -> list[str]:

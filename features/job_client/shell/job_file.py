@@ -17,7 +17,9 @@ from typing import Any
 
 from mesos_actor.features.job_client.shell.local_files import with_local_files
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.input_limits import check_nesting
 from mesos_actor.protocol.resources.text import shown
+from mesos_actor.runtime.toml_text import explain_lookalike, parse_toml
 from mesos_actor.runtime.user_text import name_of, read_argument
 
 
@@ -32,13 +34,14 @@ class JobFile:
         self.name = name_of(path)
         self._text = read_argument(path) if text is None else text
         is_json = path.suffix == ".json" or self._text.lstrip().startswith("{")
-        self._parse: Callable[[str], Any] = json.loads if is_json else tomllib.loads
+        self._parse: Callable[[str], Any] = json.loads if is_json else parse_toml
         try:
             self.written = self._parse(self._text)
             if is_json and "\\u" in self._text:  # only JSON's escapes can stand for half a character
                 json.dumps(self.written, ensure_ascii=False).encode()
         except (RecursionError, ValueError) as error:
             raise InvalidInput(self._unreadable(error, path.suffix)) from None
+        check_nesting(self.written, self.name)
         with self.located():
             #: The spec, not yet validated, with the local files that it names.
             self.data = with_local_files(self.written, ".")
@@ -55,12 +58,14 @@ class JobFile:
         line = lines[number - 1].strip()
         if self._text.startswith("#!"):
             return f"{start} this is a script, not a job file; a script is run by: mesos-actor submit -- /ITS/PATH"
-        if suffix in (".yaml", ".yml") or (self._parse is tomllib.loads and re.match(r"---|[\w-]+:(\s|$)", line)):
+        if suffix in (".yaml", ".yml") or (self._parse is parse_toml and re.match(r"---|[\w-]+:(\s|$)", line)):
             return f'{start} this looks like YAML, but job files are TOML or JSON; write each key like: name = "web"'
+        if lookalike := explain_lookalike(self._text, error):
+            return f"{start} {lookalike}"
         bare = re.fullmatch(r"([\w.-]+)\s*=\s*([^\"'\[{#\\]{1,80}?)\s*(#.*)?", line)
         if "Cannot overwrite" in str(error):
             return f"{start} {line.partition('=')[0].strip()}: is set twice; leave one out"
-        if bare:
+        if bare and isinstance(error, tomllib.TOMLDecodeError):
             if bare[2] in ("True", "False"):
                 return f"{start} {bare[1]}: write {bare[2].lower()}, in lower case"
             return f'{start} {bare[1]}: a text needs quotes; write {bare[1]} = "{bare[2]}"'

@@ -173,11 +173,11 @@ def _pinned_python(path: Path) -> str:
 
 def _read_pylock(text: str, path: Path) -> Requirements:
     """Split the pylock.toml that stands for the file `path` into dependencies and own packages."""
-    import tomllib
-
     import tomli_w
 
-    lock = tomllib.loads(text)
+    from mesos_actor.runtime.toml_text import parse_toml
+
+    lock = parse_toml(text)
     if "lock-version" not in lock:
         raise ValueError(f"{path} is no lock file of a known kind")
     others = [package for package in lock.get("packages", ()) if not OURS.match(package.get("name", ""))]

@@ -42,6 +42,7 @@ def _a_wrong_gang_queues_nothing() -> None:
     wrong: list[tuple[str | list[str], dict[str, Any], str]] = [
         ("true", {}, "not a list"),
         (["true", ""], {}, "command"),
+        (["true"] * 501, {}, "more than 500 items"),
         (["true"], {"retries": 1}, "not retried"),
         (["true"], {"constraints": ["rack:UNIQUE"]}, "only relation"),
         (["true"] * 9, {"files": large}, "exceed"),

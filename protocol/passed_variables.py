@@ -1,4 +1,4 @@
-"""The encoding of the submitter's environment variables that `--env NAME` and `--env-all` pass to a job.
+"""The encoding of the submitter's environment variables, which a typed command, `--env NAME` or `sbatch` passes on.
 
 They are one secret, whose name begins with `PREFIX`. Unlike a role's secrets, it serves only whoever has set it, and
 the leader deletes it when the framework whose `SECRET_LABEL` names it has ended.
@@ -9,12 +9,56 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 
+from msgspec import Struct
+
 PREFIX = "passed-variables."
 """The prefix of the name of a secret that holds passed environment variables."""
 SECRET_LABEL = "passed-variables-secret"
 """The label in which a framework names the secret with its passed environment variables."""
 NAMES_LABEL = "passed-variables"
 """The label with the passed variables' names, for `submit --again`. They are joined by `=`, which no name contains."""
+SHELL_LABEL = "passed-shell"
+"""The label with the name under which the submitter's own host keeps the shell of a typed command."""
+LEFT_LABEL = "variables-left-at-home"
+"""The label with the names of the variables that were not passed on because they look like credentials."""
+SHELL = "MESOS_SUBMITTERS_SHELL"
+"""The passed variable that holds a `Shell` as JSON. The agent takes it out."""
+
+
+class Shell(Struct, frozen=True, omit_defaults=True):
+    """What a typed command takes along besides variables."""
+
+    limits: dict[str, int] = {}
+    """The soft limits, by names such as `STACK`."""
+    first: dict[str, list[str]] = {}
+    """The user's own directories that come before the system's on PATH, each with its programs."""
+    last: list[str] = []
+    """Those that come after the system's."""
+    word: str = ""
+    """The command's first word."""
+    folders: list[str] = []
+    """The workdir's absolute paths on the user's host."""
+    moved: list[str] = []
+    """The variables in which those paths stand for the task's copy."""
+
+
+def names_locale(name: str) -> bool:
+    """Whether the variable with this name chooses a locale."""
+    return name in _OF_THE_LOCALE
+
+
+_OF_THE_LOCALE = frozenset(
+    (
+        *("LANG", "LC_ALL", "LC_ADDRESS", "LC_COLLATE", "LC_CTYPE", "LC_IDENTIFICATION", "LC_MEASUREMENT"),
+        *("LC_MESSAGES", "LC_MONETARY", "LC_NAME", "LC_NUMERIC", "LC_PAPER", "LC_TELEPHONE", "LC_TIME"),
+    )
+)
+
+
+def left_at_home_note(labels: Mapping[str, str]) -> str:
+    """Return the sentence that names the credentials which a job with these labels did not get; or an empty text."""
+    names = labels.get(LEFT_LABEL, "")
+    return names and f"These variables look like credentials, and stay at home unless --env names them: {names}"
 
 
 def is_passed(path: str) -> bool:

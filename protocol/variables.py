@@ -72,6 +72,16 @@ def escaped(text: str) -> str:
     return re.sub(r"\{\{|\$", r'{{ "\g<0>" }}', text)
 
 
+def as_typed(text: str) -> str:
+    """Like `escaped`, for a whole text that people still read: it changes only what could begin a placeholder."""
+    return re.sub(r"\{\{(?!\})", ESCAPE, text)
+
+
+def unescaped(text: str) -> str:
+    """Undo `escaped` and `as_typed`, to show a text."""
+    return re.sub(r'\{\{ "(\{\{|\$)" \}\}', r"\1", text)
+
+
 def with_texts(task: Task, change: Callable[[str], str]) -> Task:
     """Return the command task with `change` applied to its arguments, its variables and the commands of its checks."""
     assert task.command is not None

@@ -11,11 +11,11 @@ from mesos_actor.apps.terminal.cells import age as age
 from mesos_actor.apps.terminal.cells import printable as printable
 from mesos_actor.apps.terminal.cells import size as size
 from mesos_actor.apps.terminal.style import Style
-from mesos_actor.apps.terminal.table import VIEW, RowT, sorted_rows
-from mesos_actor.apps.terminal.table import Column as Column
-from mesos_actor.apps.terminal.table import Row as Row
-from mesos_actor.apps.terminal.table import table_lines as table_lines
 from mesos_actor.runtime.standard_streams import complain
+lazy from mesos_actor.apps.terminal.table import VIEW, RowT, sorted_rows
+lazy from mesos_actor.apps.terminal.table import Column as Column
+lazy from mesos_actor.apps.terminal.table import Row as Row
+lazy from mesos_actor.apps.terminal.table import table_lines as table_lines
 
 if TYPE_CHECKING:
     from pathlib import Path

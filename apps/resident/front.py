@@ -40,6 +40,7 @@ def hand_over(program: str) -> None:
     Returns if the caller has to run the command, which has then had no effect and read no input. If commands follow
     each other, a resident has been started for the next ones.
     """
+    _forget_coerced_locale()
     words = sys.argv[1:]
     if not words or words[0] not in SERVED[program] or posix.environ.get(OFF_VARIABLE.encode()):
         return
@@ -61,6 +62,18 @@ def hand_over(program: str) -> None:
         return  # a resident only saves time, so no trouble with it is the user's
 
     _stand_in(link, worker)
+
+
+def _forget_coerced_locale() -> None:
+    """Without a locale, Python sets LC_CTYPE for itself (PEP 538). A job that gets the user's variables must not."""
+    if posix.environ.get(b"LC_CTYPE") != b"C.UTF-8":
+        return
+    try:
+        with open("/proc/self/environ", "rb") as started_with:
+            if b"\0LC_CTYPE=C.UTF-8" not in b"\0" + started_with.read():
+                del posix.environ[b"LC_CTYPE"]
+    except OSError:
+        return  # another system than Linux
 
 
 def _open_descriptors() -> list[int]:

@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.isolation.host_paths.accounts import AccountError, Owner, last_account, own_name
@@ -22,15 +23,17 @@ from mesos_actor.isolation.host_paths.home_states import FIRST_PERSON_ID
 from mesos_actor.isolation.host_paths.rights import Reader
 from mesos_actor.isolation.launcher.program import UMASK
 from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH
+from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, as_at_home
 from mesos_actor.protocol import environment, passed_variables
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit
+from mesos_actor.protocol.passed_variables import SHELL, Shell
 from mesos_actor.protocol.validation.rlimits import rlimits_error
-from mesos_actor.runtime.own_python import add_library_path
+from mesos_actor.runtime.own_python import LIBRARY_PATH, add_library_path
 from mesos_actor.runtime.user_text import decode_text
 
-INHERITED = ("PATH", "HOME", "LANG")
+INHERITED = ("PATH", "HOME")
 """The environment variables that a task without an image inherits from the agent, besides its library path. Others may
 contain secrets.
 """
@@ -100,6 +103,7 @@ def _inherited(owner: Owner | None, has_image: bool) -> dict[str, str]:
     if has_image:  # it has its own programs, locales and users
         return kept
 
+    kept["LANG"] = DEFAULT_LOCALE  # no result may depend on how the agent was started
     kept |= {name: os.environ[name] for name in INHERITED if name in os.environ}
     if owner is not None:
         kept["HOME"] = owner.home
@@ -121,7 +125,30 @@ def environment_of(
     env = launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults})
     if not has_image:  # the agent's Python also runs inside tasks, for example as the worker of calls
         add_library_path(env)
+    if shell := shell_of(launch):
+        if hosts := launch.default_env.get(LIBRARY_PATH):  # such as the libraries of its GPUs
+            env[LIBRARY_PATH] = ":".join(dict.fromkeys(f"{env.get(LIBRARY_PATH) or hosts}:{hosts}".split(":")))
+        return as_at_home(env, shell, sandbox, directory_of(launch.command, sandbox) or sandbox)
     return env
+
+
+def shell_of(launch: LaunchContainer) -> Shell | None:
+    """The submitter's shell, if the launch is that of a typed command. Raises CommandError."""
+    text = passed_on(launch).get(SHELL) if launch.secrets else launch.command.env.get(SHELL)
+    try:
+        return _decode_shell(text) if text and not launch.command.image else None
+    except msgspec.DecodeError as error:
+        raise CommandError(f"env: {SHELL} is the cluster's own variable, and has no usable value: {error}") from None
+
+
+@functools.lru_cache(maxsize=32)
+def _decode_shell(text: str) -> Shell:
+    return msgspec.json.decode(text, type=Shell)
+
+
+def path_of_host(launch: LaunchContainer) -> str:
+    """The directories in which a task without an image finds the host's programs."""
+    return launch.default_env.get("PATH") or os.environ.get("PATH", DEFAULT_PATH)
 
 
 def launch_environment(
@@ -130,12 +157,13 @@ def launch_environment(
     """As `environment_of`, but inherit nothing from the agent."""
     result = {**launch.default_env, **defaults}
     if launch.secrets:
-        result.update(_passed_on(launch))
+        result.update(passed_on(launch))
     result.update((name, value) for name, value in launch.command.env.items() if name not in environment.RESERVED)
     if launch.command.secret_uses:
         result.update(secret_variables(launch))
     result.update(launch.env)
     result.update(extra)
+    result.pop(SHELL, None)
     if threads := result.get(environment.THREADS):
         result = dict.fromkeys(environment.LIBRARY_THREADS, threads.partition(",")[0]) | result
     if environment.GANG_RANK in result and launch.command.is_on_host_network:
@@ -169,13 +197,19 @@ def _can_be_set(variables: Mapping[str, str]) -> bool:
     return not ("" in variables or "=" in names or "\0" in names or "\0" in "".join(variables.values()))
 
 
-def _passed_on(launch: LaunchContainer) -> dict[str, str]:
+def passed_on(launch: LaunchContainer) -> Mapping[str, str]:
     """The submitter's variables. Raises CommandError if they are not text."""
     data = b"".join(secret.data for secret in launch.secrets if secret.name.startswith(passed_variables.PREFIX))
     try:
-        return {name: text for name, text in passed_variables.decode(data).items() if name not in environment.RESERVED}
+        return _decode_passed(data)
     except UnicodeDecodeError:
         raise CommandError("env: a variable can only hold UTF-8 text; use a file") from None
+
+
+@functools.lru_cache(maxsize=32)
+def _decode_passed(data: bytes) -> Mapping[str, str]:
+    """Each task of a sweep has the same."""
+    return {name: text for name, text in passed_variables.decode(data).items() if name not in environment.RESERVED}
 
 
 def secret_variables(launch: LaunchContainer) -> dict[str, str]:

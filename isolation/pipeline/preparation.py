@@ -37,6 +37,9 @@ from mesos_actor.isolation.pipeline.command import (
     host_identity,
     limits_of,
     owner_of,
+    passed_on,
+    path_of_host,
+    shell_of,
     umask_of,
 )
 from mesos_actor.isolation.pipeline.fetch import Sources, fetch, write_carried
@@ -46,6 +49,7 @@ from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, Iso
 from mesos_actor.isolation.pipeline.own_view import AccountFiles, has_own_mounts_on_host, with_own_cgroup
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.isolation.pipeline.records import ExecContexts
+from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, missing_locales, raised_limits, write_stubs
 from mesos_actor.isolation.pipeline.volumes import link_volumes, make_group_volumes, prepare_checkpoint
 from mesos_actor.isolation.privacy.plan import with_privacy
 from mesos_actor.protocol.environment import HOME_QUOTA_BYTES
@@ -177,6 +181,8 @@ class Preparation:
             # Once the sandbox is the user's, their other tasks could hold its lock, and so stall the agent.
             if launch.command.uris and not _needs_fetcher(launch):
                 write_carried(launch.command.uris, path, ids, launch.resources.disk_bytes())
+            if shell := shell_of(launch):
+                write_stubs(shell, path, path_of_host(launch))
             if ids is not None:
                 os.chown(path, *ids)
         except FetchError as error:
@@ -286,6 +292,7 @@ class Preparation:
             env = environment_of(launch, added.sandbox or sandbox.path, {**extra, **added.env}, added.defaults)
             user = _user_on_host(command)
             own_limits = limits_of(command.rlimits)
+            shell = shell_of(launch)
         except CommandError as error:
             raise IsolatorError("spawn", str(error)) from None
 
@@ -297,6 +304,8 @@ class Preparation:
         confine = dict(added.confine)
         if sandbox.owner is not None and sandbox.home_state is HomeState.MISSING:
             confine["warning"] = "; ".join(filter(None, (confine.get("warning"), _explain_missing(sandbox.owner))))
+        if shell and (locales := missing_locales({**passed_on(launch), **command.env})):
+            confine["warning"] = "; ".join(filter(None, (confine.get("warning"), _explain_locales(locales))))
         if confine.get("warning"):
             with contextlib.suppress(OSError):  # the launcher then writes the warning to standard error
                 add_warning(sandbox.path, confine["warning"])
@@ -313,7 +322,7 @@ class Preparation:
         elif command.output_files:
             output_files = list(msgspec.to_builtins(command.output_files))
 
-        limits = dict(added.limits)
+        limits = (raised_limits(shell) if shell else {}) | dict(added.limits)
         if own_limits and confine:
             # Apply the command's limits last, so that they do not affect namespace and mount setup.
             confine["rlimits"] = own_limits
@@ -342,6 +351,13 @@ def _explain_missing(owner: Owner) -> str:
     return (
         f"the home directory {owner.home} is missing on this host; an operator can mount or create it, or let the "
         f"agent provide one: usermod --home {NO_HOME} {owner.name}"
+    )
+
+
+def _explain_locales(variables: dict[str, str]) -> str:
+    return (
+        f"{os.uname().nodename} lacks your locale {min(variables.values())!r:.40}, so the task has {DEFAULT_LOCALE}, "
+        f"which sorts and formats differently; install it there, or set LC_ALL={DEFAULT_LOCALE}"
     )
 
 

@@ -6,8 +6,10 @@ import array
 import contextlib
 import ctypes
 import os
+import resource
 import signal
 import socket
+from collections.abc import Iterator
 
 from mesos_actor.isolation.confinement import entry
 from mesos_actor.isolation.confinement import syscalls as linux_calls
@@ -15,7 +17,7 @@ from mesos_actor.isolation.confinement.namespaces import close_all_but
 from mesos_actor.isolation.launcher import shortcut, spawn
 from mesos_actor.isolation.launcher.cgroup_members import UNSHARE_CAPABILITY
 from mesos_actor.isolation.launcher.output_files import redirect
-from mesos_actor.isolation.launcher.program import UMASK, Program
+from mesos_actor.isolation.launcher.program import UMASK, Program, limit_number
 from mesos_actor.isolation.launcher.wire import pack
 from mesos_actor.isolation.memory_use import RUSAGE_BLOCK_BYTES
 from mesos_actor.isolation.portable_calls import spawn_in_session
@@ -54,7 +56,8 @@ def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.s
             if pid:
                 os.waitpid(pid, 0)
             program = unpack_request(request)
-            pid = _start_on_processors(program, streams, init)
+            with _limits_of(program):
+                pid = _start_on_processors(program, streams, init)
 
         if init is not None:
             _follow_as_init(pid, init, traces, launcher, keeper)
@@ -117,6 +120,15 @@ def _receive(keeper: socket.socket) -> tuple[bytes, list[int]]:
     for _, _, numbers in ancillary:
         descriptors.frombytes(numbers)
     return data, list(descriptors)
+
+
+@contextlib.contextmanager
+def _limits_of(program: Program) -> Iterator[None]:
+    """Have the program's limits during the block, since posix_spawn cannot set any."""
+    with contextlib.ExitStack() as undo:
+        for name, limit in program.limits.items():
+            undo.callback(resource.setrlimit, limit_number(name), resource.prlimit(0, limit_number(name), limit))
+        yield
 
 
 def _start_on_processors(program: Program, streams: list[int], init: Init | None) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import resource
 import signal
 from typing import Any
 
@@ -11,7 +12,13 @@ import msgpack
 
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT
-from mesos_actor.isolation.launcher.program import SUPERVISION_FIELDS, Program, decode_program, encode_program
+from mesos_actor.isolation.launcher.program import (
+    SUPERVISION_FIELDS,
+    Program,
+    decode_program,
+    encode_program,
+    limit_number,
+)
 from mesos_actor.isolation.launcher.wire import pack
 
 STARTED = "started"
@@ -28,7 +35,7 @@ RUNNER_NAME = "mesos-runner"
 
 REUSE_FIELDS = SUPERVISION_FIELDS | {
     *("argv", "env", "cwd", "chdir", "out", "err", "output_files", "shortcut"),
-    *("user", "umask", "processors", "cgroup", "confine"),
+    *("user", "umask", "limits", "processors", "cgroup", "confine"),
 }
 """The fields of a `Program` that a reused container supports. A program that sets any other field gets a new container.
 Each of these is either applied anew for every task (`runner._start`, `keeper`), or is the same for all tasks of a
@@ -116,6 +123,8 @@ def _is_supported(program: Program) -> bool:
     confine = program.confine
     if not program.sets_only(REUSE_FIELDS) or (program.shortcut and has_pid_namespace(program)):
         return False
+    if not all(_only_raises(name, *limit) for name, limit in program.limits.items()):
+        return False
     if not confine:
         return True
 
@@ -127,6 +136,12 @@ def _is_supported(program: Program) -> bool:
     if "own_memory" in confine and "landlock" in confine:  # a task of root could leave files beside its secrets
         return False
     return _NAMESPACES.issuperset(confine.get("namespaces", ()))
+
+
+def _only_raises(name: str, soft: int, hard: int) -> bool:
+    """A runner has a task's limits for a moment, and could neither work under a low one nor undo a hard one."""
+    own_soft, own_hard = resource.getrlimit(limit_number(name))
+    return hard == own_hard and (soft == hard or 0 <= own_soft <= soft)
 
 
 def forbid_reuse(parent: int) -> None:

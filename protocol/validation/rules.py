@@ -7,6 +7,8 @@ src/common/validation.cpp, src/common/resources.cpp.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.protocol.validation.container", "mesos_actor.protocol.validation.discovery"]
+
 import re
 from collections.abc import Container, Mapping, Sequence
 from typing import TYPE_CHECKING

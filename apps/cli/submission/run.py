@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Annotated
 from msgspec.structs import replace
 from typer import Argument, Option
 
-from mesos_actor.actors.file_cursor import dropped_text, truncated_text
 from mesos_actor.actors.framework_parts.absence import expiry_text, leaving_text
 from mesos_actor.apps.cli.exit_status import Exit, exit_of_task, signal_name
 from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, FailoverTimeout
@@ -24,6 +23,7 @@ from mesos_actor.apps.cli.output import note
 from mesos_actor.apps.cli.submission.task_options import (
     GivenOptions,
     passed_names,
+    shell_of,
     with_task_options,
     without_spec_location,
 )
@@ -53,11 +53,13 @@ from mesos_actor.protocol.errors import InvalidInput, LocalError, Unavailable
 from mesos_actor.protocol.ids import Address, FrameworkId, TaskId, id_number
 from mesos_actor.protocol.messages.containers import STREAMS
 from mesos_actor.protocol.messages.values import OutputFile, OutputLimit, Status
+from mesos_actor.protocol.passed_variables import left_at_home_note
 from mesos_actor.protocol.task_state import Notice, Reason
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.progress import Activity, activity
 from mesos_actor.runtime.session import run
+lazy from mesos_actor.actors.file_cursor import dropped_text, truncated_text
 
 if TYPE_CHECKING:
     from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal
@@ -602,6 +604,8 @@ def run_in_foreground(
     _fetch_declared_files(batch, cluster)
     if batch.first_failure and (text := advice.unsent_file(batch.task_spec, by_options=True)):
         _tell(text)
+    if batch.first_failure and (text := left_at_home_note(labels)):
+        _tell(text)
     if not batch.follows and not batch.has_expired:
         _tell(f"{batch.count} tasks in {time.monotonic() - started_s:.2f} s, {batch.outcome}")
 
@@ -719,7 +723,7 @@ def run_command(
         raise without_spec_location(error, written, "run") from None
     advice.warn_of_missing_mpi(spec.task)
 
-    data, labels = admit(cluster, RUN, batch, spec, passed=passed_names(given))
+    data, labels = admit(cluster, RUN, batch, spec, passed=passed_names(given), shell=shell_of(given, written))
     has_own_mem = "mem" in batch["task"][0]
     default_mem_mib = 0 if has_own_mem else data["task"][0].get("mem", 0)
     spec = batch_spec(data)

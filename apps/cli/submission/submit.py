@@ -20,6 +20,7 @@ from mesos_actor.apps.cli.submission.task_options import (
     is_spec,
     passed_names,
     refuse_task_options,
+    shell_of,
     with_task_options,
     without_spec_location,
 )
@@ -38,7 +39,7 @@ from mesos_actor.runtime.connection import Connection
 
 def _draft_of_options(given: GivenOptions, words: list[str]) -> Draft:
     written = given(words)
-    return Draft(with_local_files(written), written, by_options=True)
+    return Draft(with_local_files(written), written, by_options=True, shell=shell_of(given, written))
 
 
 def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, word: str, whole: Draft | None) -> Draft:

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from inspect import Parameter
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 from typer import BadParameter, Context, Option
 
@@ -15,6 +15,9 @@ from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, MAX_STEM_CHA
 from mesos_actor.features.jobs.specs.placeholders import RUN_ITEM
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import plain_name
+
+if TYPE_CHECKING:
+    from mesos_actor.features.job_client.shell.own_shell import OwnShell
 
 ITEMS = ":::"
 """The separator on a command line after which each word is an item, as in GNU parallel."""
@@ -138,6 +141,20 @@ def passed_names(given: GivenOptions) -> list[str]:
     return names
 
 
+def shell_of(given: GivenOptions, batch: dict[str, Any]) -> OwnShell | None:
+    """Return what a typed command takes along from the user's shell; None if it is to be self-contained."""
+    from mesos_actor.features.job_client.shell.own_shell import describe_shell
+
+    (group,) = batch["task"]
+    if given.keywords["no_env"] or group.get("container", {}).get("image"):
+        return None
+
+    words = group.get("command") or group.get("shell", "").split()
+    workdir = "" if group["cwd"] else group.get("workdir", "")
+    has_own_path = "PATH" in (*group["env"], *passed_names(given))
+    return describe_shell(words[0] if words else "", workdir, has_own_programs=has_own_path or "packages" in group)
+
+
 def _typed(line: Context, given: GivenOptions) -> list[str]:
     """The options that were given, except --notify and those that pass on variables: they suit any batch."""
     passing = {"env_all", "notify"}
@@ -198,7 +215,14 @@ def batch_from_options(
         ),
     ] = None,
     env_all: Annotated[
-        bool, Option("--env-all", help="Pass on all your variables, except those that describe the task.")
+        bool,
+        Option(
+            "--env-all",
+            help="Pass on all your variables, also credentials, and also to an image.",
+        ),
+    ] = False,
+    no_env: Annotated[
+        bool, Option("--no-env", help="Leave your shell's variables, locale, time zone, umask and limits at home.")
     ] = False,
     credential: Annotated[
         bool, Option("--credential", help="Let the task submit and follow work in your name, until the job ends.")
@@ -405,7 +429,9 @@ def batch_from_options(
     ] = None,
 ) -> dict[str, Any]:
     """Build a batch with one group, in the format of a spec file."""
+    from mesos_actor.features.job_client.shell.configuration import literal_words
     from mesos_actor.protocol.validation.limit_text import limit_pairs
+    from mesos_actor.protocol.variables import as_typed
 
     container: dict[str, Any] = {
         "image": image,
@@ -494,16 +520,27 @@ def batch_from_options(
     if indexes:
         group["indexes"] = indexes.split(",")
     if shell:
-        group["shell"] = command[0]
+        group["shell"] = as_typed(command[0])
     else:
-        group["command"] = command
+        group["command"] = literal_words(command)
     if key:
         _add_keys(group, key)
+    group |= _shells_keys(group, no_env=no_env, env_all=env_all)
 
     batch: dict[str, Any] = {"name": name or program, "role": role, "task": [group]}
     return batch | _without_empty(
         {"priority": priority, "preemptible": preemptible, "parent": parent, "notify": notify}
     )
+
+
+def _shells_keys(group: dict[str, Any], *, no_env: bool, env_all: bool) -> dict[str, str]:
+    """Return the keys that a group gets from the user's shell."""
+    from mesos_actor.runtime.own_process import umask
+
+    if no_env and env_all:
+        raise BadParameter("--env-all passes on your variables, and --no-env does not; give only one of them")
+    is_decided = no_env or "umask" in group or group.get("container", {}).get("image")
+    return {} if is_decided or umask() == 0o022 else {"umask": f"{umask():03o}"}
 
 
 def _add_keys(group: dict[str, Any], texts: list[str]) -> None:

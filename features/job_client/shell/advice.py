@@ -15,6 +15,7 @@ from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.sidecars import GroupShape
 from mesos_actor.protocol.environment import MPI, find_pmi_obstacle
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.variables import unescaped
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
@@ -128,7 +129,8 @@ def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> tuple[lis
         noun = "instance" if len(indexes) == 1 else "instances"
         lines.append(f"{group.name}: {len(indexes)} {noun}; {verdict}")
         for index in indexes[:MAX_SHOWN]:
-            line = group.shell or shlex.join(group.with_item(group.to_command(), index).argv)
+            words = group.with_item(group.to_command(), index).argv
+            line = unescaped(group.shell) or shlex.join(map(unescaped, words))
             lines.append(f"  {index}{group.which(index)}: {line}")
         if len(indexes) > MAX_SHOWN:
             lines.append(f"  and {len(indexes) - MAX_SHOWN} more, up to {indexes[-1]}")

@@ -24,11 +24,13 @@ from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import id_error, id_number
+from mesos_actor.protocol.passed_variables import left_at_home_note
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
     from mesos_actor.features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.job_client.shell.own_shell import OwnShell
     from mesos_actor.features.jobs.batch.records import Leftover
     from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
@@ -55,6 +57,8 @@ class Draft(NamedTuple):
     """The git commit of the workdirs that were sent for the predecessor."""
     cron_run: JobRow | None = None
     """The job's first attempt, if a cron job has started that."""
+    shell: OwnShell | None = None
+    """The user's shell, if the batch is a typed command."""
 
 
 class Conditions(NamedTuple):
@@ -170,12 +174,18 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     Unavailable."""
     spec = draft.spec or checked_batch(draft.data, draft.written)
     _check_others(cluster, spec)
-    data, labels = admit(cluster, BATCH, draft.data, spec, passed=passed, earlier_commit=draft.commit, dry_run=dry_run)
+    data, labels = admit(
+        cluster, BATCH, draft.data, spec, passed=passed, shell=draft.shell, earlier_commit=draft.commit, dry_run=dry_run
+    )
     spec = batch_spec(data) if archives_in(data) else with_memory_of(data, spec)
 
     if dry_run:
         Submission("batch", data).message("dry-run", NewBatch(spec))  # refuses a batch that is too large
         lines, can_start = advice.preview(cluster, spec, draft.by_options)
+        if draft.shell:
+            from mesos_actor.features.job_client.shell.own_variables import labels_of
+
+            lines += filter(None, [left_at_home_note(labels_of(passed, draft.shell))])
         return {"kind": "batch", "name": spec.name, "change": "planned", "lines": lines, "can_start": can_start}
 
     advice.warn(cluster, spec.name, spec.role, shapes_of(spec), draft.by_options)

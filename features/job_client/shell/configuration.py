@@ -5,12 +5,15 @@ These checks run where a job is written. A job that the cluster has already keep
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.features.job_client.shell.env_files"]
+
 import re
+from collections.abc import Sequence
 from typing import Any
 
 from mesos_actor.features.job_client.shell.env_files import read_env_files, read_short_text
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.variables import ADVICE, VARIABLE
+from mesos_actor.protocol.variables import ADVICE, VARIABLE, as_typed, escaped
 
 _UNKNOWN = re.compile(r"\{\{ *(?:(?:port|host|service|copy)\b[^{}]{0,300}|[A-Za-z_][\w.-]*+ *)\}\}")
 _OF_A_SHELL = re.compile(r"\$[{(]?(?:PORT(\d+)|PORT_([A-Z0-9_]+)|(PORT|HOST|MESOS_ACTOR_INDEX))\b[})]?")
@@ -62,10 +65,8 @@ def _check_variables(table: dict[str, Any], where: str) -> None:
     #: (key, text, whether a shell may read it)
     texts: list[tuple[str, Any, bool]] = [("shell", table.get("shell"), True)]
     if isinstance(words := table.get("command"), list):
-        script = next(
-            (at for at, word in enumerate(words) if _BEFORE_A_SCRIPT(str(word)) and _has_shell(words[:at])), -2
-        )
-        texts += [("command", word, 0 <= script < at) for at, word in enumerate(words)]
+        script = _start_of_script(words)
+        texts += [("command", word, at >= script) for at, word in enumerate(words)]
     if isinstance(env := table.get("env"), dict):
         texts += [(f"env.{name}", value, False) for name, value in env.items()]
     for key, text, has_shell in texts:
@@ -80,5 +81,19 @@ def _check_variables(table: dict[str, Any], where: str) -> None:
             )
 
 
-def _has_shell(words: list[Any]) -> bool:
+def literal_words(words: Sequence[str]) -> list[str]:
+    """Return the `command` that gives a program exactly these words."""
+    script = _start_of_script(words)
+    plain = [as_typed(word) for word in words]
+    without_shell = [_OF_A_SHELL.sub(lambda found: escaped("$") + found[0][1:], word) for word in plain[:script]]
+    return without_shell + plain[script:]
+
+
+def _start_of_script(words: Sequence[Any]) -> int:
+    """Return the position of the first word that a shell reads; behind the end if there is none."""
+    options = (at for at, word in enumerate(words) if _BEFORE_A_SCRIPT(str(word)) and _has_shell(words[:at]))
+    return next(options, len(words)) + 1
+
+
+def _has_shell(words: Sequence[Any]) -> bool:
     return any(re.fullmatch(r"(.*/)?([a-z]{0,3}sh|su|runuser|flock)", str(word)) for word in words)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.protocol"]
+
 import contextlib
 import os
 from collections.abc import Mapping, Sequence

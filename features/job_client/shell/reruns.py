@@ -31,6 +31,7 @@ from mesos_actor.features.job_client.shell import jobs, own_variables
 from mesos_actor.features.job_client.shell.batches import Draft
 from mesos_actor.features.job_client.shell.local_files import has_changed
 from mesos_actor.features.job_client.shell.output_files import lost_instances
+from mesos_actor.features.job_client.shell.own_shell import OwnShell, recall
 from mesos_actor.features.job_client.shell.workdirs import with_workdirs
 from mesos_actor.features.jobs.batch.checkpoints import inherited_records
 from mesos_actor.features.jobs.batch.scheduler import with_changes
@@ -53,7 +54,7 @@ from mesos_actor.features.results.shell.sending import find_workdir
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
-from mesos_actor.protocol.passed_variables import missing_options
+from mesos_actor.protocol.passed_variables import SHELL_LABEL, missing_options
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
@@ -131,7 +132,7 @@ def _draft(
         _check_not_overridden(data, plan.chosen, changes.get("workdir", ""))
         _tell_of_code(source, data, plan.chosen)
         commit = "" if "workdir" in changes else source["labels"].get(COMMIT_LABEL, "")
-        draft = Draft(own_variables.with_secret(data), changes, commit=commit)
+        draft = Draft(own_variables.with_secret(data), changes, commit=commit, shell=_earlier_shell(source, passed))
 
     _tell_of_others(job, plan)
     return draft._replace(
@@ -346,6 +347,19 @@ def _check_supplied(cluster: Connection, job: JobRow, data: Table, chosen: Selec
 
     if lacking:
         raise InvalidInput(f"the cluster has not kept {' and '.join(lacking)}; to send yours, add: {' '.join(options)}")
+
+
+def _earlier_shell(job: JobRow, passed: Sequence[str]) -> OwnShell | None:
+    """Return the shell in which the job was typed. The present one may lack a variable such as SEED=7. Raises
+    InvalidInput."""
+    name = job["labels"].get(SHELL_LABEL)
+    shell = recall(name) if name else None
+    if name and not shell and own_variables.ALL not in passed:
+        raise InvalidInput(
+            "only the host on which that job was typed has kept its variables; repeat the job's whole command with "
+            "--again, or add --env-all to send your present ones"
+        )
+    return shell
 
 
 def _check_not_overridden(data: Table, chosen: Selection, workdir: str) -> None:

@@ -34,6 +34,7 @@ from mesos_actor.features.jobs.report.origin import Origin, Selection
 from mesos_actor.features.jobs.report.record import FailureGroup, JobReport, NamedInstance
 from mesos_actor.features.jobs.report.sums import MAX_USES, Ending, TaskSums, is_failure
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, COMMIT_LABEL, has_ended, kind_of, outcome_text, state_of
+from mesos_actor.protocol.passed_variables import left_at_home_note
 from mesos_actor.protocol.task_state import TERMINAL
 
 if TYPE_CHECKING:
@@ -250,6 +251,8 @@ class ReportBuilder:
             yield f"Earlier failed attempts, which are not listed: {others:,}; see: {logs}"
         if any(group.remark == NOT_READ for group in failures):
             yield f"The errors of only some failed tasks were read; for all, see: {logs}"
+        if failures and (note := left_at_home_note(self._job["labels"])):
+            yield note
         if self._may_rerun and failures and (note := self._origin.rerun_note()):
             yield note
         if failures and self._sources.is_of_another_user:

@@ -14,6 +14,7 @@ from mesos_actor.features.jobs.summary import JOINED_LABEL, instance_of
 from mesos_actor.protocol.durations import exact_text
 from mesos_actor.protocol.passed_variables import missing_options
 from mesos_actor.protocol.resources.text import amount_text
+from mesos_actor.protocol.variables import unescaped
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import JobRow
@@ -53,7 +54,7 @@ class Origin:
         for name in list(self.groups)[:MAX_COMMANDS]:
             group = self.groups[name]
             lines[name] = "each item is a command" if group.shell == RUN_ITEM else group.shell
-            lines[name] = lines[name] or shlex.join(group.command)
+            lines[name] = unescaped(lines[name]) or shlex.join(map(unescaped, group.command))
         if len(self.groups) == 1:
             return "".join(lines.values())
 

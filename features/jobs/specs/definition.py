@@ -38,7 +38,7 @@ def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:
     if files:
         comments.append(f"These files were sent along, and must be where you apply this: {', '.join(_cut(files))}")
     if passed:
-        comments.append("The variables of --env NAME and --env-all are not kept; pass them again with `submit`.")
+        comments.append("The variables of the submitter's shell are not kept; pass yours with `submit --env-all`.")
     if any(table.get("workdir") for table in tables):
         comments.append("`workdir` names the folder as it was sent. To send a folder anew, write its path there.")
     heading = "".join(f"# {printable_text(comment)}\n" for comment in comments)

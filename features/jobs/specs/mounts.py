@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.protocol.validation.mounts"]
+
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -9,6 +9,8 @@ publish = ["PORT0:8080", "31053:53/udp"]
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.protocol.validation.checks", "mesos_actor.protocol.validation.container"]
+
 import re
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.protocol.validation.templates"]
+
 import msgspec
 
 from mesos_actor.features.jobs.specs.fields import check_text

@@ -12,6 +12,7 @@ from mesos_actor.features.slurm.options import BadOption, Options
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.features.slurm.shell.nodes.limits import read_limits
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime import own_process
 from mesos_actor.runtime.user_text import read_text
 
 
@@ -43,9 +44,7 @@ def umask() -> int:
             raise InvalidInput(f"SLURM_UMASK={chosen} is no umask; write it like 0022")
         return int(chosen, 8)
 
-    mask = os.umask(0o077)  # no call only reads it
-    os.umask(mask)
-    return mask
+    return own_process.umask()
 
 
 def exported(options: Options, env: Mapping[str, str]) -> dict[str, str]:

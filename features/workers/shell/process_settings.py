@@ -15,6 +15,8 @@ from operator import methodcaller
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from mesos_actor.runtime.own_process import time_zone
+
 _LOCAL_ZONE = Path("/etc/localtime")
 _CATEGORIES = ("LC_COLLATE", "LC_MONETARY", "LC_NUMERIC", "LC_TIME")
 
@@ -26,11 +28,9 @@ def interpreter_variables() -> dict[str, str]:
         "PYTHONUTF8": sys.flags.utf8_mode,
         "PYTHONDEVMODE": int(sys.flags.dev_mode),
     }
-    variables = {"LANG": "", "LC_ALL": ""}  # or else the agent's would hold
-    if _LOCAL_ZONE.is_symlink() and (zone := str(_LOCAL_ZONE.readlink()).partition("zoneinfo/")[2]):
-        variables["TZ"] = zone
+    variables = {"LANG": "", "LC_ALL": "", "TZ": time_zone()}  # or else the host's would hold
     for name, value in os.environ.items():
-        if name in ("PYTHONHASHSEED", "TZ", "LANG", "LANGUAGE") or name.startswith("LC_"):
+        if name in ("PYTHONHASHSEED", "LANG", "LANGUAGE") or name.startswith("LC_"):
             variables[name] = value
     return variables | {name: str(value) for name, value in flags.items() if value}
 

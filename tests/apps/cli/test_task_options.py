@@ -122,7 +122,7 @@ def test_lines_of_standard_input_are_items_or_commands(monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        (b"true 1\nfalse\n", ("--cpus", "0.5")),
+        (b"true 1\nfalse\n", ("--cpus", "0.5", "--no-env")),
         (b'name="x"\n[[task]]\nname="t"\ncpus=0.5\neach=["true 1","false"]\nshell="x"', ()),
     ],
 )

@@ -103,6 +103,7 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
 
     monkeypatch.setattr(admission, "_with_defaults", lambda _cluster, _spec, data: data)
     monkeypatch.setattr(run_module, "run_in_foreground", run_in_foreground)
+    monkeypatch.setattr(run_module, "shell_of", lambda *_: None)  # storing it needs a master
     options = ("--container-type", "linux", "--network", "own", "--pull", "never", "--read-only")
     assert cli("run", "--image", "host/py thon:3", *options, "--", "x").status == 2
     assert cli("run", "--image", "host/python:3", "--volume", "/a:/b:ro", "--volume", "/c:/d", *options).status == 0

@@ -136,7 +136,7 @@ def test_own_variables_are_passed_on_unseen(shared: Cluster, tmp_path: Path, mon
     line = 'greet; echo "$TOKEN $MODE"; test "$CUDA_VISIBLE_DEVICES" != 77'
     assert shared.ok("run", "--env-all", "--env", "MODE=set", "--", "bash", "-c", line) == "hello\nhunter2 set\n"
 
-    first = shared.submit("--env", "TOKEN", "--shell", "--", 'test "$TOKEN$MODE" = new')
+    first = shared.submit("--env", "TOKEN", "--shell", "--", 'test "$TOKEN$MODE" = newmine')
     assert shared.cli("wait", first).status == 1
     assert "hunter2" not in shared.ok("show", first, "--json") + shared.ok("show", first, "--definition")
     assert "add: --env TOKEN" in shared.cli("submit", "--again", first).err

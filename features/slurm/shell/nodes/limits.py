@@ -7,10 +7,7 @@ import sys
 from collections.abc import Mapping
 
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.transport.descriptors import inherited
-
-NAMES = ("AS", "CORE", "CPU", "DATA", "FSIZE", "MEMLOCK", "NOFILE", "NPROC", "RSS", "STACK")
-"""The limits that `--propagate` can name."""
+from mesos_actor.runtime.own_process import LIMITS, soft_limits
 
 
 def read_limits(choice: str) -> dict[str, int]:
@@ -19,14 +16,11 @@ def read_limits(choice: str) -> dict[str, int]:
     if names == ["NONE"]:
         return {}
     if names in ([""], ["ALL"]):
-        names = list(NAMES)
-    if not set(names) <= set(NAMES):
-        raise InvalidInput(f"--propagate={choice} is not valid; give ALL, NONE, or some of {','.join(NAMES)}")
+        names = list(LIMITS)
+    if not set(names) <= set(LIMITS):
+        raise InvalidInput(f"--propagate={choice} is not valid; give ALL, NONE, or some of {','.join(LIMITS)}")
 
-    limits = {name: resource.getrlimit(getattr(resource, f"RLIMIT_{name}"))[0] for name in names}
-    if "NOFILE" in limits:
-        limits["NOFILE"], _ = inherited()  # a connection to the cluster raises it
-    return limits
+    return soft_limits(names)
 
 
 def set_limits(limits: Mapping[str, int]) -> None:

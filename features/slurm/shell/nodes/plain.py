@@ -28,13 +28,14 @@ from mesos_actor.features.slurm.allocation import NODES, PACKED, REQUEST, Alloca
 from mesos_actor.features.slurm.request import PLAIN_COMMAND, Request
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.features.slurm.shell.commands import COMMANDS, shared_wrapper_script
-from mesos_actor.features.slurm.shell.nodes import limits, script
+from mesos_actor.features.slurm.shell.nodes import script
 from mesos_actor.isolation.exec_sessions.stand_in import ASKS_FOR_SIGNAL, StandIn
 from mesos_actor.isolation.launcher.program import Shortcut
 from mesos_actor.isolation.pipeline.command import owner_of
 from mesos_actor.protocol.environment import SANDBOX
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.values import Command
+from mesos_actor.runtime.own_process import LIMITS
 
 MAX_REQUEST_BYTES = 16 << 10
 """The largest `Request` that the agent reads itself."""
@@ -154,7 +155,7 @@ def _read_passed(packed: str) -> _Passed:
 
     if passed.exact_limits:
         raise ValueError("a lower limit could stop the process that starts the script")
-    if not all(name in limits.NAMES and -1 <= limit < 1 << 63 for name, limit in passed.least_limits.items()):
+    if not all(name in LIMITS and -1 <= limit < 1 << 63 for name, limit in passed.least_limits.items()):
         raise ValueError("a limit is malformed")
     return passed
 

@@ -1,0 +1,101 @@
+"""A command gives the same output, status and declared results as in the user's shell, or fails and names the cause."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import sys
+
+import pytest
+
+from tests.cluster.real_cluster import LIMIT_S
+from tests.cluster.twins.commands import SITUATIONS, Situation
+
+WAYS = {
+    "home": 'on() { "$@"; }',
+    "run": 'on() { mesos-actor run --cpus 0.1 --workdir . $OPTIONS -- "$@"; }',
+    "submit": """on() {
+        local job status
+        job=$(mesos-actor submit --cpus 0.1 --workdir . --stdout .out $OPTIONS -- "$@") && mesos-actor wait $job >&2
+        status=$?; cat .out; rm .out; return $status
+    }""",
+}
+
+
+def typed(cluster, home, situation, way):
+    """Run a situation in a new project below `home`."""
+    project = home / "project"
+    project.mkdir(parents=True, exist_ok=True)
+    (project / "README").write_text("A project\n")
+    program = f'mesos-actor() {{ {shlex.quote(sys.executable)} -m mesos_actor "$@"; }}'
+    options = " ".join(f"--output-file {name}" for name in situation.results)
+    env = cluster.environment() | {"HOME": str(home), "OPTIONS": options, "XDG_CACHE_HOME": str(home / "cache")}
+    env = {name: value for name, value in env.items() if not name.startswith("LC_")} | {"LANG": "C.UTF-8"}
+    subprocess.run(["bash", "-ec", situation.setup], cwd=project, env=env, check=True)
+    command = ["bash", "-c", f"{program}\n{WAYS[way]}\n{situation.typed}"]
+    return subprocess.run(
+        command, cwd=project, env=env, input="", capture_output=True, text=True, timeout=LIMIT_S, check=False
+    )
+
+
+def outcome(cluster, home, situation, way):
+    ended = typed(cluster, home, situation, way)
+    results = {name: (home / "project" / name).read_bytes() for name in situation.results}
+    return (ended.stdout, ended.returncode, results), ended.stderr
+
+
+@pytest.mark.parametrize(("name", "way"), [(name, way) for name in SITUATIONS for way in SITUATIONS[name].ways])
+def test_a_command_gives_the_same(shared, tmp_path, name, way):
+    at_home, _ = outcome(shared, tmp_path / "home", SITUATIONS[name], "home")
+    there, said = outcome(shared, tmp_path / "cluster", SITUATIONS[name], way)
+
+    assert at_home[0] or at_home[2]
+    assert there == at_home, said
+
+
+@pytest.mark.parametrize("command", ["sort /dev/null", "sh -c 'true && sort /dev/null'", "mine"])
+def test_a_program_that_the_host_cannot_see_is_not_replaced_by_the_hosts(shared, tmp_path, command):
+    line = f"""
+        job=$(PATH=$HOME/bin:$PATH mesos-actor submit --hold --cpus 0.1 -- {command})
+        rm -r ~/bin; mesos-actor release $job; mesos-actor wait $job"""
+    ended = typed(shared, tmp_path, Situation(line, "mkdir ~/bin; touch ~/bin/{sort,mine}; chmod +x ~/bin/*"), "home")
+    said = " ".join((ended.stdout + ended.stderr).split())
+
+    assert ended.returncode == 1
+    assert f"{'mine' if command == 'mine' else 'sort'} is {tmp_path}/bin/" in said
+    assert "status 127" in said
+
+
+def test_credentials_stay_at_home_and_are_named(shared, tmp_path):
+    line = """
+        export HF_TOKEN=hf_0123456789 DB=postgres://ann:word@db/x MAX_TOKENS=5 DISPLAY=:0
+        show='echo "${HF_TOKEN-} ${DB-} ${MAX_TOKENS-} ${DISPLAY-}."; exit 1'
+        on sh -c "$show"; OPTIONS='--env HF_TOKEN' on sh -c "$show"; OPTIONS=--no-env on sh -c "$show"
+        mesos-actor submit --dry-run -- true >&2; mesos-actor wait $(mesos-actor submit --cpus 0.1 -- false) >&2"""
+    ended = typed(shared, tmp_path, Situation(line), "run")
+    notes = " ".join(ended.stderr.split()).split("unless --env names them: ")[1:]
+
+    assert ended.stdout.splitlines() == ["  5 .", "hf_0123456789  5 .", "   ."]
+    assert [("DB" in note[:80], "HF_TOKEN" in note[:80]) for note in notes] == [(1, 1), (1, 0), (1, 1), (1, 1)]
+
+
+def test_a_rerun_has_the_shell_of_its_first_attempt(shared, tmp_path):
+    line = """
+        job=$(SEED=7 mesos-actor submit --cpus 0.1 -- sh -c 'echo seed $SEED; exit 1'); mesos-actor wait $job >&2
+        job=$(SEED=8 mesos-actor submit --again $job); mesos-actor wait $job >&2; mesos-actor logs $job
+        mesos-actor show --definition $job | grep SEED=7
+        rm -r ~/cache; mesos-actor submit --again $job"""
+    ended = typed(shared, tmp_path, Situation(line), "home")
+
+    assert set(ended.stdout.replace("\n", " ").split()) >= {"seed", "7"}
+    assert "8" not in ended.stdout.split() and "SEED=7" not in ended.stdout
+    assert "only the host on which that job was typed has kept its variables" in ended.stderr
+
+
+def test_a_job_file_gets_nothing_of_the_shell(shared, tmp_path):
+    setup = """printf 'name = "own"\\n[[task]]\\nname = "t"\\nshell = "echo ${SEED-none} $LANG $(umask)"' >own.toml"""
+    line = (
+        "umask 077; job=$(SEED=7 LANG=C mesos-actor submit own.toml); mesos-actor wait $job >&2; mesos-actor logs $job"
+    )
+
+    assert typed(shared, tmp_path, Situation(line, setup), "home").stdout.endswith("none C.UTF-8 0022\n")

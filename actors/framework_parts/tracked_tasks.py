@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__lazy_modules__ = ["mesos_actor.protocol.validation.task_queue"]
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import takewhile
 

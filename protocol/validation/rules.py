@@ -7,7 +7,15 @@ src/common/validation.cpp, src/common/resources.cpp.
 
 from __future__ import annotations
 
-__lazy_modules__ = ["mesos_actor.protocol.validation.container", "mesos_actor.protocol.validation.discovery"]
+# Few tasks need these, and each short command would wait for their import.
+__lazy_modules__ = [
+    "mesos_actor.protocol.validation.checks",
+    "mesos_actor.protocol.validation.container",
+    "mesos_actor.protocol.validation.discovery",
+    "mesos_actor.protocol.validation.mounts",
+    "mesos_actor.protocol.validation.secrets",
+    "mesos_actor.protocol.validation.templates",
+]
 
 import re
 from collections.abc import Container, Mapping, Sequence

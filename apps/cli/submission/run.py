@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Annotated
 from msgspec.structs import replace
 from typer import Argument, Option
 
+from mesos_actor.actors.file_cursor import dropped_text, truncated_text
 from mesos_actor.actors.framework_parts.absence import expiry_text, leaving_text
 from mesos_actor.apps.cli.exit_status import Exit, exit_of_task, signal_name
 from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, FailoverTimeout
@@ -59,7 +60,6 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.progress import Activity, activity
 from mesos_actor.runtime.session import run
-lazy from mesos_actor.actors.file_cursor import dropped_text, truncated_text
 
 if TYPE_CHECKING:
     from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal

@@ -33,6 +33,7 @@ from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime import credentials
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.config_values import host_and_port, master_addresses, name_of
+from mesos_actor.runtime.user_text import read_text
 from mesos_actor.runtime.work_directory import check_use
 from mesos_actor.transport.invitations import Joining, Token
 
@@ -280,7 +281,7 @@ def _has_unit() -> bool:
 
 
 def _not_in_unit_config(given: dict[str, Any]) -> list[str]:
-    settings = tomllib.loads(UNIT_CONFIG.read_text())
+    settings = tomllib.loads(read_text(UNIT_CONFIG))
     return [name for name, value in given.items() if settings.get(name) != value]
 
 

@@ -218,11 +218,17 @@ def secret_variables(launch: LaunchContainer) -> dict[str, str]:
     values = {secret.name: secret.data for secret in launch.secrets}
     uses = [use for use in launch.command.secret_uses if use.variable]
     try:
-        return {use.variable: decode_text(values[use.name], use.name).removesuffix("\n") for use in uses}
+        return {use.variable: _without_line_end(decode_text(values[use.name], use.name)) for use in uses}
     except KeyError as error:
         raise CommandError(f"secrets: the launch has no value for {error}") from None
     except InvalidInput:
         raise CommandError("secrets: a variable can only hold UTF-8 text; use a file") from None
+
+
+def _without_line_end(text: str) -> str:
+    """A password also loses the empty lines below it. A longer text, such as a PEM key, may need one at its end."""
+    line = text.rstrip("\n")
+    return text.removesuffix("\n") if "\n" in line else line
 
 
 def host_identity(launch: LaunchContainer) -> Reader | None:

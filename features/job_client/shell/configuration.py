@@ -18,6 +18,8 @@ from mesos_actor.protocol.variables import ADVICE, VARIABLE, as_typed, escaped
 _UNKNOWN = re.compile(r"\{\{ *(?:(?:port|host|service|copy)\b[^{}]{0,300}|[A-Za-z_][\w.-]*+ *)\}\}")
 _OF_A_SHELL = re.compile(r"\$[{(]?(?:PORT(\d+)|PORT_([A-Z0-9_]+)|(PORT|HOST|MESOS_ACTOR_INDEX))\b[})]?")
 _INSTEAD = {"PORT": "port.0", "HOST": "host.ip", "MESOS_ACTOR_INDEX": "copy"}
+_EARLIEST_START_S = 10**8
+"""A smaller `start_at`, such as 2200 or 20300131, is meant as something else than a Unix time."""
 _BEFORE_A_SCRIPT = re.compile(r"-[a-z]*c[a-z]*").fullmatch
 
 
@@ -25,6 +27,7 @@ def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
     """Return an unvalidated table of a task, with its `env_file` in `env` and each template's `source` as `text`.
     Raises InvalidInput, which begins with the key."""
     done = dict(table)
+    _check_start_at(done.get("start_at"))
     paths = [done["env_file"]] if isinstance(done.get("env_file"), str) else done.get("env_file")
     has_valid_env = isinstance(done.get("env", {}), dict)
     if has_valid_env and isinstance(paths, list) and all(isinstance(path, str) for path in paths):
@@ -37,6 +40,11 @@ def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
         if isinstance(done.get(key), dict):
             _check_variables(done[key], f"{key}.")
     return done
+
+
+def _check_start_at(value: object) -> None:
+    if type(value) is int and 0 < value < _EARLIEST_START_S:
+        raise InvalidInput(f"start_at: {value} is a Unix time long ago; for a date or a delay, use `submit --start-at`")
 
 
 def _template(table: Any, where: str) -> Any:

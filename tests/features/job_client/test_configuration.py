@@ -79,3 +79,10 @@ def test_every_use_of_a_secret_is_found(kind: str) -> None:
     batch = {"name": "b", "task": [task]}
     spec = {"service": task, "batch": batch, "cron": {**batch, "schedule": "@daily"}}[kind]
     assert secrets_of(kind, spec) == {"a", "b", "c"}
+
+
+@pytest.mark.parametrize("start_at", [60, 2200, 20300131])
+def test_a_start_that_is_no_unix_time_is_refused(start_at: int) -> None:
+    assert with_local_files({"name": "b", "start_at": 1_896_127_200})["start_at"] == 1_896_127_200
+    with pytest.raises(InvalidInput, match=f"start_at: {start_at} is a Unix time long ago"):
+        with_local_files({"name": "b", "start_at": start_at})

@@ -156,3 +156,10 @@ def test_a_secret_variable_is_the_password_however_its_file_was_saved(form: str)
     secret = SecretValue("db", SAVED_FORMS[form](" swordfish é \n"))
 
     assert secret_variables(replace(launch("c", command), secrets=(secret,))) == {"PASSWORD": " swordfish é "}
+
+
+@pytest.mark.parametrize(("data", "value"), [(b"word\r\n\r\n", "word"), (b"a\nb\n\n", "a\nb\n")])
+def test_only_a_secret_of_one_line_loses_its_empty_lines(data: bytes, value: str) -> None:
+    command = Command(("true",), secret_uses=(SecretUse("db", "A"),))
+
+    assert secret_variables(replace(launch("c", command), secrets=(SecretValue("db", data),))) == {"A": value}

@@ -95,3 +95,16 @@ def silence(stream: IO[Any]) -> None:
         null = os.open(os.devnull, os.O_WRONLY)
         os.dup2(null, stream.fileno())
         os.close(null)
+
+
+_front_pids: list[int] = []
+
+
+def adopt_from(pid: int) -> None:
+    """Note that our streams are those of another process, for which this one runs the command."""
+    _front_pids[:] = [pid]
+
+
+def owner_pid() -> int:
+    """Return the process that the user has started with our streams."""
+    return _front_pids[0] if _front_pids else os.getpid()

@@ -15,7 +15,7 @@ from typing import NoReturn
 from mesos_actor.apps.resident import peers, programs
 from mesos_actor.apps.resident.front import FORWARDED
 from mesos_actor.apps.resident.request import GO, READY, CommandRequest, receive_request
-from mesos_actor.runtime import progress
+from mesos_actor.runtime import progress, standard_streams
 
 
 def work(link: socket.socket, circumstances: list[object]) -> NoReturn:
@@ -94,6 +94,7 @@ def _adopt_settings(request: CommandRequest, front: peers.Process) -> None:
     sys.stdin = open(0, encoding=request.encoding, errors=request.encoding_errors, newline="\n", closefd=False)  # noqa: SIM115
     sys.stdout = _open_output(1, request, request.encoding_errors)
     sys.stderr = _open_output(2, request, "backslashreplace")
+    standard_streams.adopt_from(front.pid)
     progress.draw_for(front.is_in_foreground)
 
 

@@ -24,6 +24,7 @@ from mesos_actor.apps.cli.submission.task_options import (
     with_task_options,
     without_spec_location,
 )
+from mesos_actor.apps.cli.submission.unread_input import refuse_unread_input
 from mesos_actor.features.job_client.shell import advice
 from mesos_actor.features.job_client.shell.batches import (
     Conditions,
@@ -166,6 +167,9 @@ def submit(
     if draft.by_options:
         draft = _checked_options(draft)
 
+    if not _names_standard_input(line, by_options=by_options):
+        refuse_unread_input()
+
     applied = start_batch(cluster, draft, passed_names(given), dry_run=dry_run)
     if as_json:
         print_object(applied, as_json=True)
@@ -173,6 +177,12 @@ def submit(
         print_applied(applied)
     if not applied.get("can_start", True):
         raise SystemExit(Exit.FAILED)
+
+
+def _names_standard_input(line: Context, *, by_options: bool) -> bool:
+    """Whether a file that `submit` has read is the standard input. Opened by its name, that still seems unread."""
+    own_values = str([value for name, value in line.params.items() if not (by_options and name == "words")])
+    return "/dev/stdin" in own_values or "/dev/fd/0" in own_values
 
 
 def _checked_options(draft: Draft) -> Draft:

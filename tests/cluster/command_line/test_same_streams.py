@@ -106,3 +106,44 @@ def test_a_command_that_waits_for_its_processes_gets_no_warning(shared: Cluster,
 
     assert ended.returncode == 0, ended
     assert "killed" not in ended.stderr
+
+
+SUBMIT = "mesos-actor submit --dry-run"
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{SUBMIT} -- cat <numbers",
+        f"{SUBMIT} -- cat /dev/stdin <numbers",
+        f"{SUBMIT} job.toml <numbers",
+        f"cat numbers | {SUBMIT} -- cat",
+        f"{SUBMIT} -- cat <<<1",
+        f"mkfifo later; (read <later; seq 3) | {SUBMIT} -- cat",
+    ],
+)
+def test_input_that_is_redirected_to_submit_is_refused(shared: Cluster, tmp_path: Path, script: str) -> None:
+    (tmp_path / "numbers").write_text("1\n2\n")
+    (tmp_path / "job.toml").write_text('name = "j"\n[[task]]\nname = "t"\ncommand = ["cat"]\n')
+    ended = shell(shared, tmp_path, f"{script} 2> >(cat >&2; [ ! -p later ] || echo >later); exit $?")
+
+    assert ended.returncode == 2, ended
+    assert "do not get the standard input" in ended.stderr
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"while read -r n; do {SUBMIT} -- true || exit; echo did $n; done <numbers",
+        f"cat numbers | while read -r n; do job=$({SUBMIT} -- true) || exit; echo did $n; done",
+        f"for n in 1 2; do {SUBMIT} - <numbers && echo did $n; done",
+        f"for n in 1 2; do cat numbers | {SUBMIT} --each -- echo && echo did $n; done",
+        f"for n in 1 2; do {SUBMIT} /dev/stdin <job.toml && echo did $n; done",
+    ],
+)
+def test_input_that_a_loop_or_submit_itself_reads_is_no_obstacle(shared: Cluster, tmp_path: Path, script: str) -> None:
+    (tmp_path / "numbers").write_text("1\n2\n")
+    (tmp_path / "job.toml").write_text('name = "j"\n[[task]]\nname = "t"\ncommand = ["cat"]\n')
+    ended = shell(shared, tmp_path, script)
+
+    assert [line for line in ended.stdout.splitlines() if line.startswith("did")] == ["did 1", "did 2"], ended

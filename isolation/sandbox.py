@@ -2,6 +2,7 @@
 
 Reads follow only symlinks that stay in the sandbox. A task can hold its files' locks for any time, so each team has
 a thread for its reads. An empty sandbox that has gone is read from its tombstone, as if it were still there.
+Of a task with a workdir, a path means the file in its working directory, or else ours beside that.
 Deletions run on one thread (retention/).
 """
 
@@ -24,7 +25,7 @@ from mesos_actor.isolation.directory_pages import DirectoryPages
 from mesos_actor.isolation.empty_sandboxes import find_tombstone
 from mesos_actor.isolation.host_paths.owner_names import owner_names
 from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
-from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME
+from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME, files_of
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
 from mesos_actor.isolation.output.sizes import printed_bytes
@@ -116,14 +117,20 @@ def _former_file(sandbox: str, path: str) -> DirectoryEntry | None:
 
 
 def _list_page(sandbox: str, path: str, limit: int, after: bytes) -> tuple[tuple[DirectoryEntry, ...], bytes]:
+    is_top = os.path.normpath(path) == "."
+    streams = [name.encode() for name in STREAMS] if is_top and files_of(sandbox) != sandbox else []
     found = []
     with _opened(sandbox, path or ".", os.O_RDONLY | os.O_DIRECTORY) as directory:
         page = _PAGES.read(directory, after, limit)
+        if streams:
+            page = sorted({*page, *(name for name in streams if name > after)})[:limit]
         for name in page:
             with contextlib.suppress(FileNotFoundError):  # removed during the listing
-                found.append(_entry(name, os.lstat(name, dir_fd=directory)))
+                is_stream = name in streams
+                about = os.lstat(f"{sandbox}/{name.decode()}") if is_stream else os.lstat(name, dir_fd=directory)
+                found.append(_entry(name, about))
 
-    link = find_link(sandbox) if os.path.normpath(path) == "." else None
+    link = find_link(sandbox) if is_top else None
     if link is not None:
         folder = _entry(link.name.encode(), os.lstat(link.directory))
         found = [folder if entry.name == link.name else entry for entry in found]
@@ -136,10 +143,16 @@ def _opened(sandbox: str, path: str, flags: int) -> contextlib.AbstractContextMa
     link = find_link(sandbox)
     first, _, rest = os.path.normpath(path).partition("/")
     if link is not None and first == link.name:
-        sandbox = link.directory
-        path = rest or "."
-    with closed_after(os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)) as top:
-        return closed_after(open_inside(top, path, flags, INNER_LINKS, sandbox))
+        return _opened_below(link.directory, rest or ".", flags)
+    if os.path.normpath(path) not in STREAMS and (work := files_of(sandbox)) != sandbox:
+        with contextlib.suppress(FileNotFoundError):
+            return _opened_below(work, path, flags)
+    return _opened_below(sandbox, path, flags)
+
+
+def _opened_below(directory: str, path: str, flags: int) -> contextlib.AbstractContextManager[int]:
+    with closed_after(os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)) as top:
+        return closed_after(open_inside(top, path, flags, INNER_LINKS, directory))
 
 
 def _entry(name: bytes, about: os.stat_result) -> DirectoryEntry:
@@ -209,7 +222,7 @@ def read_files(sandbox: str, request: ReadFile) -> FileData:
 
     # Whoever fetches only a result file must hear of the warnings too.
     is_stream = os.path.normpath(request.path) in STREAMS
-    if (is_stream or not request.offset_bytes) and (warnings := _read_note(sandbox, WARNINGS_NAME)):
+    if (is_stream or not request.offset_bytes) and (warnings := _read_warnings(sandbox)):
         answer = replace(answer, warning="; ".join(warnings[:MAX_WARNING_BYTES].decode(errors="replace").splitlines()))
     if request.wants_digest:
         return replace(answer, data=b"", digest=hashlib.sha256(answer.data).hexdigest())
@@ -224,6 +237,17 @@ def _read_one(sandbox: str, request: ReadFile) -> FileData:
     if (stream := os.path.normpath(request.path)) in STREAMS:
         piece = _with_note(sandbox, stream, piece)
     return replace(piece, operation_id=request.operation_id, boot_id=_BOOT_ID)
+
+
+def _read_warnings(sandbox: str) -> bytes:
+    """Return the agent's warnings, and those that a container with an image has left in its working directory."""
+    found = b""
+    for directory in dict.fromkeys((sandbox, files_of(sandbox))):
+        flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY
+        with contextlib.suppress(OSError), _opened_below(directory, WARNINGS_NAME, flags) as file:  # most have none
+            if stat.S_ISREG(os.fstat(file).st_mode):
+                found += os.read(file, MAX_WARNING_BYTES)
+    return found
 
 
 def _read_note(sandbox: str, name: str) -> bytes:

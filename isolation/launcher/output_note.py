@@ -15,6 +15,8 @@ NOTE_NAMES = {"stdout": ".stdout.direct", "stderr": ".stderr.direct"}
 """The names of the files in the sandbox that say where each stream goes directly."""
 WARNINGS_NAME = ".warnings"
 """The name of the file in the sandbox that holds our warnings about a task."""
+WORK = "mesos-workdir"
+"""The subfolder of the sandbox in which a task with a workdir runs (pipeline/working_directory.py)."""
 
 
 def describe_file(path: str, descriptor: int, startup_s: float = 0) -> bytes:
@@ -43,7 +45,9 @@ def _write(sandbox: str, name: str, flags: int, data: bytes) -> None:
     flags |= os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
     with (
         closed_after(os.open("/", os.O_PATH)) as root,
-        closed_after(open_inside(root, sandbox, os.O_PATH | os.O_DIRECTORY, ROOT_LINKS)) as folder,
+        closed_after(
+            open_inside(root, sandbox.removesuffix(f"/{WORK}"), os.O_PATH | os.O_DIRECTORY, ROOT_LINKS)
+        ) as folder,
         open(os.open(name, flags, 0o644, dir_fd=folder), "wb") as note,
     ):
         found = os.fstat(note.fileno())
@@ -61,6 +65,12 @@ def write_notes(env: Mapping[str, str], output_path: str, error_path: str, descr
 
 def has_note(sandbox: str, stream: str) -> bool:
     """Whether a reader of the stream has something to learn even if the stream is empty."""
-    return any(
-        os.access(f"{sandbox}/{name}", os.F_OK, follow_symlinks=False) for name in (NOTE_NAMES[stream], WARNINGS_NAME)
-    )
+    # A container with an image sees only WORK, and leaves its notes there.
+    paths = (f"{top}/{name}" for top in {sandbox, files_of(sandbox)} for name in (NOTE_NAMES[stream], WARNINGS_NAME))
+    return any(os.access(path, os.F_OK, follow_symlinks=False) for path in paths)
+
+
+def files_of(sandbox: str) -> str:
+    """Return the directory with the task's own files. Open it without following a link, since the task owns it."""
+    work = f"{sandbox}/{WORK}"
+    return work if os.access(work, os.F_OK, follow_symlinks=False) else sandbox

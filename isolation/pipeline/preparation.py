@@ -51,6 +51,7 @@ from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.isolation.pipeline.records import ExecContexts
 from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, missing_locales, raised_limits, write_stubs
 from mesos_actor.isolation.pipeline.volumes import link_volumes, make_group_volumes, prepare_checkpoint
+from mesos_actor.isolation.pipeline.working_directory import has_own_directory, with_working_directory
 from mesos_actor.isolation.privacy.plan import with_privacy
 from mesos_actor.protocol.environment import HOME_QUOTA_BYTES
 from mesos_actor.protocol.errors import InvalidInput
@@ -223,7 +224,14 @@ class Preparation:
                 raise IsolatorError("sandbox", str(error)) from None
         added = self._isolation.prepare(launch, sandbox.path, cancelled)
         if launch.private or launch.secrets or (added.cgroup and has_own_mounts_on_host(added)):
-            return self._with_own_view(launch, sandbox, added)
+            added = self._with_own_view(launch, sandbox, added)
+        if has_own_directory(launch):
+            try:
+                added = with_working_directory(added, launch, sandbox.path)
+                ExecContexts(self._work_dir).write(launch.container_id, context_of(added))
+            except (InvalidInput, OSError) as error:
+                reason = "full" if isinstance(error, OSError) and error.errno in FULL_ERRNOS else "sandbox"
+                raise IsolatorError(reason, f"cannot make the working directory: {error}") from None
         return added
 
     def _with_own_view(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Contribution:

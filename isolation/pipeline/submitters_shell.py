@@ -18,6 +18,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher.output_note import WORK
 from mesos_actor.protocol.passed_variables import Shell, names_locale
 from mesos_actor.runtime import own_process
 
@@ -35,7 +36,7 @@ def as_at_home(env: Mapping[str, str], shell: Shell, sandbox: str, directory: st
     """Return the variables of a task that starts in `directory`. Both paths are as the task sees them."""
     result = dict(env) | dict.fromkeys(missing_locales(env), DEFAULT_LOCALE) | _zone_files(env.get("TZ", ""))
     if shell.first or shell.last:
-        stubs = [f"{sandbox}/{STUBS}"] if any(shell.first.values()) else []
+        stubs = [f"{sandbox.removesuffix(f'/{WORK}')}/{STUBS}"] if any(shell.first.values()) else []
         result["PATH"] = ":".join([*shell.first, *stubs, env["PATH"], *shell.last])
     if shell.moved:
         folders = re.compile(rf"(?<![^\s:=,])(?:{'|'.join(map(re.escape, shell.folders))})(?![^\s:/,])")

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesos_actor.isolation.launcher.output_note import files_of
 from mesos_actor.isolation.pipeline.command import owner_of
 from mesos_actor.isolation.pipeline.fetch_target import FetchTarget, relative_parts
 from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper
@@ -72,7 +73,7 @@ def _rendered(launch: LaunchContainer, facts: bytes) -> tuple[str, ...]:
 
 def _replace_files(sandbox: str, launch: LaunchContainer, texts: tuple[str, ...]) -> None:
     """Each file is replaced at once, so that the program never reads half of it."""
-    with FetchTarget(sandbox, MAX_CARRIED_BYTES, lambda: None, sandbox_owner(sandbox)) as target:
+    with FetchTarget(files_of(sandbox), MAX_CARRIED_BYTES, lambda: None, sandbox_owner(sandbox)) as target:
         for template, text in zip(launch.command.templates, texts, strict=True):
             if not template.restarts and template.with_digest_of(text) != template:
                 *above, name = relative_parts(template.path, "path")

@@ -22,13 +22,15 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import GroupVolume
 
+GROUP_PREFIX = "volume-"
+"""The start of the name of a group's volume in the first task's sandbox."""
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 
 
 def source_of(volume: GroupVolume, launch: LaunchContainer, sandbox: str) -> Path:
     """Return the volume's directory on the host. The first task controls the last component. Raises InvalidInput."""
     first = Path(sandbox).with_name(directory_name("group_container", launch.group_container))
-    return first / directory_name("volume", f"volume-{quote(volume.name, safe='')}")
+    return first / directory_name("volume", f"{GROUP_PREFIX}{quote(volume.name, safe='')}")
 
 
 def make_group_volumes(launch: LaunchContainer, sandbox: str) -> None:

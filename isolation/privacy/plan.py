@@ -171,7 +171,7 @@ def with_privacy(
             confine = _namespace(confine) | _hiding(hidden, work_dir, sandbox, kept, home) | {"cwd": directory}
             if launch.is_of_a_team:
                 confine = _view_of_agents_user(_with_own_memory(confine), sandbox, kept)
-        elif launch.is_of_a_team and _may_mount():
+        elif launch.is_of_a_team and may_mount():
             if "cwd" not in confine:
                 chdir = directory  # as the task's user: root may not enter a home directory on NFS
             confine = {"namespaces": ["mount"]} | confine | _hiding(hidden, work_dir, sandbox, kept, home)
@@ -183,7 +183,7 @@ def with_privacy(
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:
         # Their directory is on the host's /dev/shm, which the task could fill.
         confine["read_only_paths"] = [*confine.get("read_only_paths", ()), own]
-    if launch.team_name and _may_mount():
+    if launch.team_name and may_mount():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
     return replace(added, env=env, chdir=chdir, confine=confine)
 
@@ -215,7 +215,7 @@ def _with_own_memory(confine: dict[str, Any]) -> dict[str, Any]:
 
 
 @functools.cache
-def _may_mount() -> bool:
+def may_mount() -> bool:
     """Whether this process has CAP_SYS_ADMIN, which root lacks in an unprivileged container."""
     status = Path("/proc/self/status").read_text(encoding="ascii", errors="replace")
     return bool(int(status.partition("CapEff:")[2].split()[0], 16) & capabilities.mask_of("agent", ["SYS_ADMIN"]))

@@ -90,6 +90,8 @@ JOINS = {
     "transfer/reading._walk": "the path is only sent and shown; each entry is opened by its name in its directory",
     "allotment._cgroups": "the kernel names the agent's own cgroups",
     "allotment._of_cgroup": "the names of the files are constants",
+    "sandbox._list_page": "the fixed name of a stream at the top of a sandbox, whose link is not followed",
+    "pipeline/working_directory._follow_move": "the launcher resolves a volume's source by `open_inside`",
     "launcher/leftovers.names_of": "the numbers of processes",
     "launcher/output_files._create": "the path is only text for the note; the file is opened by `open_inside`",
     "launcher/output_note.has_note": "fixed names at the top of a sandbox, whose links are not followed",

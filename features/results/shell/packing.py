@@ -16,6 +16,7 @@ from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
 from mesos_actor.features.results.shell.listing import Entry, Listing, Omission
 from mesos_actor.features.results.shell.stamps import stamp_of
+from mesos_actor.isolation.launcher.output_note import WORK
 from mesos_actor.isolation.pipeline.paths import TEMPORARY
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import size_text
@@ -117,6 +118,8 @@ class Folder:
         for name in {name.partition("/")[0] for name in self._sizes_bytes}:
             if name in TEMPORARY.values():
                 raise InvalidInput(f"{self._where}: {name!r} is the task's temporary folder; rename or ignore it")
+            if name == WORK:
+                raise InvalidInput(f"{self._where}: {name!r} is the name of the task's own copy; rename or ignore it")
             if name in RESERVED_NAMES:
                 raise InvalidInput(f"{self._where}: {name!r} would replace the task's own stream; rename or ignore it")
 

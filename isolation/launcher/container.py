@@ -245,6 +245,13 @@ class Container:
             "used": self.used,
         }
 
+    def note_lost_output(self, cause: str) -> None:
+        """If there is a `cause`, add a note, and take a success away."""
+        if cause:
+            self.note(f"some of its output is lost: {cause}")
+            if self.code == 0:
+                self.code = None
+
     def note(self, text: str) -> bool:
         """Add a note to the exit report. Returns whether it is new."""
         if text in self.text:

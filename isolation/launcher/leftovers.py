@@ -10,6 +10,8 @@ from collections.abc import Iterable
 
 from mesos_actor.isolation.launcher import process_tree as tree
 
+RELAY_NAME = "mesos-output"
+"""The name of our processes that copy a task's output."""
 MAX_NAMED = 5
 """The most programs that the warning names."""
 MAX_EXAMINED = 1_000
@@ -25,7 +27,7 @@ def names_of(pids: Iterable[int]) -> list[str]:
             with contextlib.suppress(OSError):  # it has just ended
                 name = tree.read(f"/proc/{pid}/comm").decode(errors="replace")
                 names.add("".join(filter(str.isprintable, name)))
-    return sorted(names)
+    return sorted(names - {RELAY_NAME})
 
 
 def describe(names: list[str]) -> str:

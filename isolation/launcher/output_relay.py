@@ -1,5 +1,5 @@
-"""Back-pressure on a task's output for a slow reader: standard output and error are pipes, which a relay copies to
-their files.
+"""Makes a task's standard output and error pipes, which a relay copies to their files. A task cannot empty a pipe by
+opening /dev/stderr, and a pipe gives back-pressure for a slow reader.
 
 The relay stops reading a pipe while the file holds `Program.output_capacity_bytes`, so every writer blocks. Rotation
 makes space, and moves only what the reader has got (output/attached.py).
@@ -23,6 +23,7 @@ from typing import NamedTuple, NoReturn
 
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.container import Container
+from mesos_actor.isolation.launcher.leftovers import RELAY_NAME
 from mesos_actor.isolation.launcher.program import Program
 from mesos_actor.isolation.launcher.spawn import close_descriptors
 from mesos_actor.isolation.spawn_errors import step
@@ -116,7 +117,7 @@ def _become_relay(program: Program, from_task: socket.socket) -> NoReturn:
         os.setsid()
         signal.set_wakeup_fd(-1)
         close_descriptors(from_task.fileno())
-        write_file("/proc/self/comm", b"mesos-output")
+        write_file("/proc/self/comm", RELAY_NAME.encode())
         finish, wake = os.pipe2(os.O_NONBLOCK)
         signal.signal(_FINISH, lambda *_: None)
         signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals())
@@ -201,10 +202,7 @@ class OutputRelays:
     def on_ended(self, container: Container) -> None:
         """Kill a relay that is left. A container whose output is incomplete gets a note, and does not succeed."""
         self._kill(container)
-        if loss := self._losses.pop(container, ""):
-            container.note(f"some of its output is lost: {loss}")
-            if container.code == 0:
-                container.code = None
+        container.note_lost_output(self._losses.pop(container, ""))
 
     def next_time(self) -> float | None:
         """When `take_overdue` is due."""

@@ -235,7 +235,8 @@ class Watcher:
                     self.kill(container, 0)
             elif kind == EXITED:
                 self._mains.pop(container.pid, None)
-                container.code, cpu_us, peak_bytes, file_io_bytes = values
+                container.code, cpu_us, peak_bytes, file_io_bytes, *loss = values
+                container.note_lost_output("".join(loss))
                 container.add_usage(cpu_us, self._child_peaks.own_bytes(peak_bytes), file_io_bytes)
                 container.main_gone = True
                 if container.cgroup or container.strays:  # a stop hook is our child, not the runner's

@@ -12,11 +12,9 @@ import os
 
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher.output_relay import CAPACITY_LINK, stored_bytes
+from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
 from mesos_actor.protocol.messages.values import OutputLimit
-
-UNLIMITED_BYTES = 1 << 62
-"""An output capacity that is never reached, which lets a task write freely."""
 
 
 def capacity_bytes(limit: OutputLimit) -> int:

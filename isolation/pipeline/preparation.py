@@ -26,7 +26,7 @@ from mesos_actor.isolation.host_paths.processes import cancelled_by
 from mesos_actor.isolation.host_paths.slow_starts import paths_of_launch
 from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.launcher.output_note import add_warning
-from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES, Program
 from mesos_actor.isolation.output.attached import capacity_bytes
 from mesos_actor.isolation.pipeline.command import (
     CommandError,
@@ -337,13 +337,16 @@ class Preparation:
         else:
             limits |= own_limits
 
+        # A typed command gets pipes as under `run`, because `>/dev/stderr` would empty a file.
+        output_capacity_bytes = capacity_bytes(command.output) or (UNLIMITED_BYTES if shell else 0)
+
         return Program(
             argv=argv,
             env=env,
             cwd=sandbox.path,
             chdir=chdir,
             output_files=output_files,
-            output_capacity_bytes=0 if command.terminal else capacity_bytes(command.output),
+            output_capacity_bytes=0 if command.terminal else output_capacity_bytes,
             input=command.input,
             user=user,
             limits=limits,

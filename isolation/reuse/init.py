@@ -2,7 +2,7 @@
 
 The processes have the same order as in a new container (confinement/namespaces.py), and the waiter is the main process
 of each task in turn. The task cannot outlive the runner here, so the runner outlives the launcher until its task ends.
-It stays in the task's cgroup meanwhile, and copies an image's output.
+It stays in the task's cgroup meanwhile, and copies the output.
 """
 
 from __future__ import annotations
@@ -12,14 +12,13 @@ import os
 import select
 import signal
 import socket
-import struct
 from collections.abc import Callable
 from typing import NoReturn
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.confinement import wait_loops
 from mesos_actor.isolation.confinement.namespaces import PidNamespace
 from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.reuse.output_pipes import OutputPipes
 
 
 class Init(PidNamespace):
@@ -27,13 +26,11 @@ class Init(PidNamespace):
     it in the process that becomes the waiter.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, pipes: OutputPipes) -> None:
         super().__init__(stop_signal=0)
         self.waiter_pid = os.getpid()
-        self._pipes: list[wait_loops.OutputPipe] = []
-        only_sigchld = struct.pack("Q", 1 << (signal.SIGCHLD - 1))
-        self._exits = linux_calls.signal_descriptor(only_sigchld)
-        self.descriptors = (self._exits, self._inits_end.fileno())
+        self._pipes = pipes
+        self.descriptor = self._inits_end.fileno()
 
     def become_command(self, confine_init: Callable[[], None]) -> None:
         """Stay process 1, which is then confined like a command."""
@@ -46,35 +43,21 @@ class Init(PidNamespace):
         """Give this process the pipes that the command must inherit. Raises OSError."""
         self._sandbox = program.env.get("MESOS_SANDBOX", "")
         self._receive_signals()  # they were meant for an earlier task
-        if program.confine.get("output_pipes"):
-            is_one_file = os.path.sameopenfile(1, 2)
-            self._insert_pipe(1)
-            if is_one_file:
-                os.dup2(1, 2)
-            else:
-                self._insert_pipe(2)
-
-    def _insert_pipe(self, stream: int) -> None:
-        reader, writer = os.pipe()
-        os.set_blocking(reader, False)
-        os.fchmod(writer, 0o666)  # every user of the image may open /dev/stdout
-        self._pipes.append(wait_loops.OutputPipe(os.dup(stream), reader, writer, redirections=-1))
-        os.dup2(writer, stream)
+        if program.confine.get("output_pipes") and not self._pipes.are_in_use:
+            self._pipes.insert()
 
     def await_child(self, command: int) -> None:
         """Copy output, and pass the waiter's signals on to `command` unless that is 0, until a child can be waited
         for. Raises ChildProcessError if there is none."""
-        poll = select.poll()
-        for descriptor in (*self.descriptors, *(pipe.reader for pipe in self._pipes)):
-            poll.register(descriptor, select.POLLIN)
+        poll = self._pipes.new_poll()
+        poll.register(self.descriptor, select.POLLIN)
 
         while os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT | os.WNOHANG) is None:
             ready = dict(poll.poll())
             if ready.get(self._inits_end.fileno(), 0) & select.POLLHUP:
                 os._exit(wait_loops.FAILED)  # the waiter died before we could ask for a signal at its death
 
-            signal.sigtimedwait([signal.SIGCHLD], 0)
-            wait_loops.copy_output([pipe for pipe in self._pipes if pipe.reader in ready], max_reads=1)
+            self._pipes.copy(ready)
             for number in self._receive_signals():
                 if command:
                     with contextlib.suppress(PermissionError):  # it has become another user
@@ -87,14 +70,6 @@ class Init(PidNamespace):
                 numbers += number
         return numbers
 
-    def finish_output(self) -> None:
-        """Copy the rest of the task's output, and close its pipes."""
-        wait_loops.copy_output(self._pipes, wait_loops.MAX_LAST_READS)
-        for pipe in self._pipes:
-            for descriptor in (pipe.stream, pipe.reader, pipe.writer):
-                os.close(descriptor)
-        self._pipes.clear()
-
     def end(self, command: int) -> NoReturn:
         """End the container with the status of `command`, which has exited, as `wait_loops.run_init` does."""
         _, status = os.waitpid(command, 0)
@@ -106,7 +81,7 @@ class Init(PidNamespace):
                     os.wait()
         wait_loops.warn_of_leftovers(self._sandbox)
 
-        self.finish_output()
+        self._pipes.finish()
         self._inits_end.shutdown(socket.SHUT_RD)
         self._receive_signals()  # with unread ones, the waiter would get an error in place of the status
         os._exit(0)

@@ -9,7 +9,7 @@ import os
 import resource
 import signal
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from mesos_actor.isolation.confinement import entry
 from mesos_actor.isolation.confinement import syscalls as linux_calls
@@ -24,6 +24,7 @@ from mesos_actor.isolation.portable_calls import spawn_in_session
 from mesos_actor.isolation.reuse import shared_view
 from mesos_actor.isolation.reuse.forking import end_with_parent, refusing
 from mesos_actor.isolation.reuse.init import Init
+from mesos_actor.isolation.reuse.output_pipes import OutputPipes
 from mesos_actor.isolation.reuse.terms import (
     EXITED,
     MAX_REQUEST_BYTES,
@@ -42,9 +43,10 @@ _WITHOUT_REAPING = os.WEXITED | os.WNOWAIT
 def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.socket) -> None:
     """Make the container of `first`, and run the keeper's requests until one leaves a trace."""
     with refusing(launcher):
-        init = Init() if has_pid_namespace(first) else None
+        pipes = OutputPipes()
+        init = Init(pipes) if has_pid_namespace(first) else None
         _confine(first, parked, init)
-        close_all_but(launcher.fileno(), keeper.fileno(), *(init.descriptors if init else ()))
+        close_all_but(launcher.fileno(), keeper.fileno(), pipes.exits, *([init.descriptor] if init else ()))
         keeper.send(b".")
         _, message_queues = _receive(keeper)
         traces = Traces(first.confine, message_queues)
@@ -57,42 +59,62 @@ def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.s
                 os.waitpid(pid, 0)
             program = unpack_request(request)
             with _limits_of(program):
-                pid = _start_on_processors(program, streams, init)
+                pid = _start_on_processors(program, streams, init, pipes)
 
         if init is not None:
-            _follow_as_init(pid, init, traces, launcher, keeper)
-        elif not _follow(pid, program, traces, launcher, keeper):
+            _follow_as_init(pid, program, init, pipes, traces, launcher, keeper)
+        elif not _follow(pid, program, pipes, traces, launcher, keeper):
             return
         if has_mount_namespace(first):
             with refusing(launcher):  # the next request may be on its way
                 keeper.send(b".")
 
 
-def _follow(pid: int, program: Program, traces: Traces, launcher: socket.socket, keeper: socket.socket) -> bool:
+def _follow(
+    pid: int, program: Program, pipes: OutputPipes, traces: Traces, launcher: socket.socket, keeper: socket.socket
+) -> bool:
     """Report a command's start and its exit. Returns False instead of the latter if the container must end."""
-    launcher.send(pack([STARTED, pid]))
+    parent = os.getppid()
+    if pipes.are_in_use:  # the task must outlive the launcher, and cannot write without us
+        linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, 0)
+    with contextlib.suppress(ConnectionError):  # the next launcher adopts the task
+        launcher.send(pack([STARTED, pid]))
     _release_sandbox()
     is_outside_cgroup = not program.cgroup or _ask_for_release(keeper)
 
-    result = _await_exit(pid, None)
+    result = _await_exit(pid, pipes.await_child if pipes.are_in_use else None)
     if not is_outside_cgroup or traces.exist():
+        pipes.leave_to_child()
         return False
-    launcher.send(pack([EXITED, *result]))
+
+    loss = ""
+    if pipes.are_in_use:
+        loss = pipes.finish()
+        end_with_parent(parent)
+    launcher.send(pack([EXITED, *result, *([loss] if loss else ())]))
     return True
 
 
-def _follow_as_init(pid: int, init: Init, traces: Traces, launcher: socket.socket, keeper: socket.socket) -> None:
+def _follow_as_init(
+    pid: int,
+    program: Program,
+    init: Init,
+    pipes: OutputPipes,
+    traces: Traces,
+    launcher: socket.socket,
+    keeper: socket.socket,
+) -> None:
     """Like `_follow`, but ends the container itself."""
     with contextlib.suppress(ConnectionError):  # the next launcher adopts the task
         launcher.send(pack([STARTED, init.waiter_pid]))
     _release_sandbox()
 
-    result = _await_exit(pid, init)
+    result = _await_exit(pid, lambda: init.await_child(pid))
     with contextlib.suppress(OSError):  # the launcher has died, or the task has lowered our limits
         if not traces.exist():
-            init.finish_output()
+            loss = pipes.finish()
             if _ask_for_release(keeper):
-                launcher.send(pack([EXITED, *result]))
+                launcher.send(pack([EXITED, *result, *([loss] if loss and program.output_capacity_bytes else ())]))
                 return
     init.end(pid)
 
@@ -131,26 +153,28 @@ def _limits_of(program: Program) -> Iterator[None]:
         yield
 
 
-def _start_on_processors(program: Program, streams: list[int], init: Init | None) -> int:
+def _start_on_processors(program: Program, streams: list[int], init: Init | None, pipes: OutputPipes) -> int:
     """Start the command with its CPU affinity. posix_spawn cannot set an affinity, so the command inherits one that the
     runner has for a moment.
     """
     if not program.processors:
-        return _start(program, streams, init)
+        return _start(program, streams, init, pipes)
 
     own = os.sched_getaffinity(0)
     spawn.bind_to_processors(program.processors)
     try:
-        return _start(program, streams, init)
+        return _start(program, streams, init, pipes)
     finally:
         spawn.bind_to_processors(own)
 
 
-def _start(program: Program, streams: list[int], init: Init | None) -> int:
+def _start(program: Program, streams: list[int], init: Init | None, pipes: OutputPipes) -> int:
     os.umask(UMASK)  # the previous task may have had another
     for number, stream in zip((1, 2), streams, strict=True):
         os.dup2(stream, number)
         os.close(stream)
+    if program.output_capacity_bytes:
+        pipes.insert()
 
     if "cgroup" in program.confine.get("namespaces", ()):
         _enter_cgroup_namespace(program.confine.get("effective", 0))
@@ -199,14 +223,15 @@ def _ask_for_release(keeper: socket.socket) -> bool:
     return False
 
 
-def _await_exit(command: int, init: Init | None) -> list[int]:
-    """Reap orphans until `command` has exited, which stays unreaped. Returns the values of EXITED."""
+def _await_exit(command: int, await_child: Callable[[], None] | None) -> list[int]:
+    """Reap orphans until `command` has exited, which stays unreaped. Returns its exit code and its usage.
+    `await_child` does the runner's other work until a child can be waited for."""
     cpu_us = 0
     peak_bytes = 0
     file_io_bytes = 0
     while True:
-        if init is not None:
-            init.await_child(command)
+        if await_child is not None:
+            await_child()
         child = os.waitid(os.P_ALL, 0, _WITHOUT_REAPING)
         assert child is not None
         if child.si_code == os.CLD_TRAPPED:  # see process_tree.reap_child

@@ -14,6 +14,7 @@ from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT
 from mesos_actor.isolation.launcher.program import (
     SUPERVISION_FIELDS,
+    UNLIMITED_BYTES,
     Program,
     decode_program,
     encode_program,
@@ -24,7 +25,9 @@ from mesos_actor.isolation.launcher.wire import pack
 STARTED = "started"
 """The kind of message that reports a command's start, with the pid of the task's main process."""
 EXITED = "exited"
-"""The kind of message that reports a command's exit, with its exit code and the arguments of `Container.add_usage`."""
+"""The kind of message that reports a command's exit, with its exit code, the arguments of `Container.add_usage`, and
+why some output is lost, if any is.
+"""
 REFUSED = "refused"
 """The kind of message that reports that a command has not run and never will, with the cause."""
 
@@ -121,6 +124,8 @@ def key_of(program: Program) -> bytes:
 
 def _is_supported(program: Program) -> bool:
     confine = program.confine
+    if program.output_capacity_bytes == UNLIMITED_BYTES:  # a runner has pipes, but makes no writer wait
+        program = program._replace(output_capacity_bytes=0)
     if not program.sets_only(REUSE_FIELDS) or (program.shortcut and has_pid_namespace(program)):
         return False
     if not all(_only_raises(name, *limit) for name, limit in program.limits.items()):

@@ -147,3 +147,41 @@ def test_input_that_a_loop_or_submit_itself_reads_is_no_obstacle(shared: Cluster
     ended = shell(shared, tmp_path, script)
 
     assert [line for line in ended.stdout.splitlines() if line.startswith("did")] == ["did 1", "did 2"], ended
+
+
+REOPENS = "echo 1; echo 2 >/dev/stdout; echo 3; echo 4 >&2; echo 5 >/dev/stderr; echo 6 >&2"
+
+
+@pytest.mark.parametrize("instances", [1, 12])  # most of twelve reuse a container
+def test_opening_a_stream_by_its_name_erases_nothing(shared: Cluster, tmp_path: Path, instances: int) -> None:
+    files = "--output-file stdout=out/%a --output-file stderr=err/%a"
+    ended = shell(shared, tmp_path, f"submit --instances {instances} --max-running 1 {files} --shell -- '{REOPENS}'")
+
+    assert ended.returncode == 0, ended
+    assert list(files_in(tmp_path / "out").values()) == ["1\n2\n3\n"] * instances
+    assert list(files_in(tmp_path / "err").values()) == ["4\n5\n6\n"] * instances
+
+
+@FRONT_ENDS
+def test_a_workdir_holds_only_the_users_files(shared: Cluster, tmp_path: Path, front_end: str) -> None:
+    (tmp_path / "a").write_text("sent")
+    ended = shell(shared, tmp_path, f"{front_end} --workdir . --output-file seen --shell -- 'echo $(find .) >seen'")
+
+    assert ended.returncode == 0, ended
+    assert set((tmp_path / "seen").read_text().split()) - {"./seen"} == {".", "./a"}
+
+
+def test_exec_and_files_start_in_the_working_directory(shared: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "a").write_text("sent\n")
+    script = """
+        mesos-actor submit --name stays --cpus 0.1 --workdir . --checkpoint out --shell -- 'pwd >out/x; sleep 999' >&2
+        until mesos-actor files cat stays.0 out/x | grep .; do sleep 0.1; done
+        mesos-actor exec stays.0 -- sh -c 'pwd; cat a'
+        mesos-actor files cat stays.0 a
+        mesos-actor cancel stays >&2
+    """
+    ended = shell(shared, tmp_path, script)
+
+    of_task, of_session, *contents = ended.stdout.split()
+    assert of_task == of_session, ended
+    assert contents == ["sent", "sent"], ended

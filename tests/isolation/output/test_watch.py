@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from mesos_actor.isolation.launcher.output_relay import CAPACITY_LINK
+from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES
 from mesos_actor.isolation.output import files as output_files
 from mesos_actor.isolation.output import watch as output_watch
-from mesos_actor.isolation.output.attached import UNLIMITED_BYTES
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
 from mesos_actor.isolation.output.watch import LAST_LOOK_S, BoundedOutput, OutputWatch
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of

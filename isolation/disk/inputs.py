@@ -17,7 +17,7 @@ MAX_SANDBOXES = 1_000
 """The most sandboxes whose inputs are remembered. A task that fails leaves its record until it is the oldest."""
 MAX_PLACES = 500
 """The most directories of one sandbox whose places are remembered. Any other counts as moved once it has changed."""
-_CLOCK_OF_FILES = 5
+CLOCK_OF_FILES = 5
 """CLOCK_REALTIME_COARSE. The precise clock is ahead of the time that a file would get now."""
 
 
@@ -60,7 +60,7 @@ class FetchedInputs:
         except OSError:
             return  # an archive may hold paths that are too long; then all is synced
 
-        inputs = Inputs(time.clock_gettime(_CLOCK_OF_FILES), time.monotonic(), places, prefixes)
+        inputs = Inputs(time.clock_gettime(CLOCK_OF_FILES), time.monotonic(), places, prefixes)
         with self._lock:
             self._inputs[Path(sandbox).absolute()] = inputs
             if len(self._inputs) > MAX_SANDBOXES:

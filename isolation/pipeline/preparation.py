@@ -232,6 +232,8 @@ class Preparation:
             except (InvalidInput, OSError) as error:
                 reason = "full" if isinstance(error, OSError) and error.errno in FULL_ERRNOS else "sandbox"
                 raise IsolatorError(reason, f"cannot make the working directory: {error}") from None
+            if _needs_fetcher(launch):
+                self._sources.note_inputs(sandbox.path, launch.command.results)
         return added
 
     def _with_own_view(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Contribution:
@@ -287,6 +289,8 @@ class Preparation:
         with contextlib.ExitStack() as stack:
             outlet = functools.cache(lambda: stack.enter_context(self._isolation.outlet(launch)))
             sources = self._sources.of(launch)._replace(is_of_a_team=launch.is_of_a_team, outlet=outlet)
+            if has_own_directory(launch):  # its inputs are noted once they are in their places
+                sources = sources._replace(note_inputs=lambda *_: None)
             fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)
 
     def program(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Program:

@@ -14,12 +14,14 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import time
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
+from mesos_actor.isolation.disk.inputs import CLOCK_OF_FILES
 from mesos_actor.isolation.inside import closed_after, remove_all
 from mesos_actor.isolation.launcher.output_note import WARNINGS_NAME, WORK
 from mesos_actor.isolation.pipeline.command import directory_of
@@ -99,6 +101,9 @@ def _move_files(launch: LaunchContainer, sandbox: str) -> set[str]:
             for name in names - outside:
                 _move(name, top, work)
             _copy_rights(top, work)
+
+    # A move changes a file's ctime. An input's must be before the clock's present tick (disk/inputs.py).
+    time.sleep(time.clock_getres(CLOCK_OF_FILES))
     return set(outside)
 
 

@@ -6,6 +6,7 @@ import os
 import subprocess
 import tempfile
 import unicodedata
+from collections.abc import Iterable
 from functools import cached_property
 from pathlib import Path
 
@@ -35,7 +36,8 @@ class GitView:
         return _comparable(name) in self._wanted
 
     def ignores_directory(self, name: str) -> bool:
-        return _comparable(name) in self._ignored_directories
+        name = _comparable(name)
+        return name not in self._wanted and name not in self._wanted_directories and name in self._ignored_directories
 
     def tracks(self, name: str) -> bool:
         """Whether a file is tracked, or a directory has a tracked file."""
@@ -44,6 +46,10 @@ class GitView:
     @cached_property
     def _wanted(self) -> set[str]:
         return {name.removesuffix("/") for name in self._list("--cached", "--others", "--exclude-standard")}
+
+    @cached_property
+    def _wanted_directories(self) -> set[str]:
+        return _directories_of(self._wanted)
 
     @cached_property
     def _ignored_directories(self) -> set[str]:
@@ -59,13 +65,8 @@ class GitView:
 
     @cached_property
     def _tracked(self) -> set[str]:
-        tracked: set[str] = set()
-        for name in self._list("--cached") if self.is_in_repository else ():
-            path = name
-            while path and path not in tracked:
-                tracked.add(path)
-                path = path.rpartition("/")[0]
-        return tracked
+        files = self._list("--cached") if self.is_in_repository else []
+        return {*files, *_directories_of(files)}
 
     def _list(self, *options: str) -> list[str]:
         listing = ("ls-files", "-z", *options)
@@ -92,6 +93,15 @@ class GitView:
         if ended.returncode:
             raise InvalidInput(f"{self._where}: git cannot list it: {ended.stderr.decode(errors='replace').strip()}")
         return _comparable(os.fsdecode(ended.stdout)).split("\0")[:-1]
+
+
+def _directories_of(names: Iterable[str]) -> set[str]:
+    """Return all directories above these files."""
+    directories: set[str] = set()
+    parents = set(names)
+    while parents := {name.rpartition("/")[0] for name in parents} - {""}:
+        directories |= parents
+    return directories
 
 
 def _comparable(name: str) -> str:

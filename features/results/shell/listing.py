@@ -175,7 +175,10 @@ class Listing:
     def _add_directory(self, parent: _Directory, base_name: str, entry: Entry, is_private: bool) -> None:
         git = parent.git
         git_prefix = f"{parent.git_prefix}{base_name}/"
-        if os.path.lexists(f"{entry.path}/.git"):  # a submodule, or another repository
+
+        # Git lists a submodule or another repository as a whole, but not a directory whose `.git` is damaged.
+        may_be_repository = not parent.obeys_git or git.wants(parent.git_prefix + base_name)
+        if may_be_repository and os.path.lexists(f"{entry.path}/.git"):
             git = GitView(entry.path, self._where)
             git_prefix = ""
 
@@ -236,7 +239,7 @@ def _is_ignored(directory: _Directory, child: os.DirEntry[str]) -> bool:
     name = directory.git_prefix + child.name
     if child.is_dir(follow_symlinks=False):
         return directory.git.ignores_directory(name) and not _is_empty(child.path)
-    return not directory.git.wants(name)
+    return not directory.git.wants(name) and (child.is_file() or child.is_symlink())  # git lists no other kinds
 
 
 def _is_empty(path: str) -> bool:

@@ -184,13 +184,27 @@ def test_a_link_to_what_is_ignored_is_named_or_stays_absolute(top: Path) -> None
     assert Folder(str(top)).describe().endswith("these links lead to what is left out: 'src'")
 
 
-def test_a_socket_is_left_out_and_named(top: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@each_purpose
+def test_a_socket_is_left_out_and_named(top: Path, monkeypatch: pytest.MonkeyPatch, purpose: Purpose) -> None:
     monkeypatch.chdir(top)
     with socket.socket(socket.AF_UNIX) as server:
         server.bind("server")
 
-    assert "server" not in names_in(copy_of(top, URI))
-    assert Folder(".", URI).describe().endswith("sockets, pipes or devices: 'server'")
+    assert "server" not in names_in(copy_of(top, purpose))
+    assert "sockets, pipes or devices: 'server'" in Folder(".", purpose).describe()
+
+
+@each_purpose
+def test_odd_names_and_a_damaged_inner_repository_arrive(top: Path, purpose: Purpose) -> None:
+    names = ["\udce9.txt", "e\u0301/\u0301a", "\u00e9", "two\nlines", "-x", f"{'d' * 200}/{'f' * 200}", "old/a"]
+    for name in names:
+        (top / name).parent.mkdir(exist_ok=True)
+        (top / name).write_bytes(os.fsencode(name))
+    (top / "old/.git").write_text("gitdir: /gone")
+
+    copy = copy_of(top, purpose)
+
+    assert [os.fsdecode((copy / name).read_bytes()) for name in names] == names
 
 
 def test_without_times_only_contents_and_modes_decide_the_archive(top: Path) -> None:

@@ -21,8 +21,10 @@ def umask() -> int:
 
 
 def limit(name: str) -> tuple[int, int]:
-    """Return the soft and the hard limit of this name, as they were at the start. A connection raises NOFILE."""
-    return inherited() if name == "NOFILE" else resource.getrlimit(getattr(resource, f"RLIMIT_{name}"))
+    """Return the soft and the hard limit of this name, as they were at the start. -1 means none."""
+    found = inherited() if name == "NOFILE" else resource.getrlimit(getattr(resource, f"RLIMIT_{name}"))
+    soft, hard = (-1 if value == resource.RLIM_INFINITY else value for value in found)
+    return soft, hard
 
 
 def soft_limits(names: Iterable[str] = LIMITS) -> dict[str, int]:

@@ -604,7 +604,7 @@ def _open_database(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
         seals = verify_store(path)
         database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         try:
-            database.execute("PRAGMA journal_mode = WAL")
+            database.execute("PRAGMA journal_mode = WAL").fetchall()  # it writes only after its row
             database.execute("PRAGMA synchronous = FULL")
             database.execute(f"PRAGMA wal_autocheckpoint = {WAL_PAGES}")
             if seals is None:

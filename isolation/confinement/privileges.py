@@ -14,6 +14,7 @@ import resource
 from typing import Any
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.isolation.launcher.soft_limits import set_limit
 from mesos_actor.isolation.privacy.hiding import enter_landlock_domain
 from mesos_actor.isolation.spawn_errors import step
 
@@ -33,7 +34,7 @@ def reduce(fields: dict[str, Any], user_namespace: int | None = None) -> None:
     _hide_memory()
     for name, (soft, hard) in fields.get("rlimits", {}).items():
         with step(f"set the resource limit {name} to {soft}:{hard}"):
-            resource.setrlimit(getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
+            set_limit(getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
     _leave_session_keyring()
     if user_namespace is not None:
         _join_as(fields["user"], user_namespace)

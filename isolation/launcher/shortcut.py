@@ -8,7 +8,6 @@ task's own command runs instead, and reports the error in its own words. Standar
 from __future__ import annotations
 
 import os
-import resource
 import signal
 import stat
 from collections.abc import Iterator
@@ -18,7 +17,7 @@ from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
 from mesos_actor.isolation.launcher.lease import LEASE
 from mesos_actor.isolation.launcher.output_note import write_notes
 from mesos_actor.isolation.launcher.program import Program, Shortcut
-from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
+from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits, set_limit
 
 SHORTCUT_FIELDS = frozenset(
     ("argv", "env", "cwd", "chdir", "out", "err", "user", "limits", "cgroup", "confine", "team", "reuse", "max_reused")
@@ -50,7 +49,7 @@ def prepare(shortcut: Shortcut, lease: int) -> Iterator[dict[str, str]]:
     with ExitStack() as undo:
         undo.callback(os.umask, os.umask(shortcut.umask))
         for kind, previous in raise_soft_limits(shortcut.least_limits).items():
-            undo.callback(resource.setrlimit, kind, previous)
+            undo.callback(set_limit, kind, previous)
         for stream in range(3):
             original = undo.enter_context(closed_after(os.dup(stream)))
             undo.callback(os.dup2, original, stream)

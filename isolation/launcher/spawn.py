@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import resource
 import signal
 import socket
 import stat
@@ -20,6 +19,7 @@ from typing import Any, NoReturn, TypeVar
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.lease import LEASE
 from mesos_actor.isolation.launcher.program import Program, Shortcut, limit_number
+from mesos_actor.isolation.launcher.soft_limits import amount, get_limit, set_limit
 from mesos_actor.isolation.spawn_errors import SpawnError, error_text, step
 
 RESET_SIGNALS = [
@@ -179,8 +179,8 @@ def _raised(program: Program) -> str:
     maximum."""
     found = []
     for name, (_, hard) in program.limits.items():
-        most = resource.getrlimit(limit_number(name))[1]
-        if most != resource.RLIM_INFINITY and (hard == resource.RLIM_INFINITY or hard > most):
+        most = get_limit(limit_number(name))[1]
+        if amount(hard) > amount(most):
             found.append(f"{name} to {hard} (ours is {most})")
     return ", ".join(found)
 
@@ -338,7 +338,7 @@ def _limit(program: Program) -> None:
     """Set the resource limits of this process. Raises SpawnError."""
     try:
         for name, limit in program.limits.items():
-            resource.setrlimit(limit_number(name), limit)
+            set_limit(limit_number(name), limit)
     except (OSError, ValueError) as error:
         raised = _raised(program) or str(program.limits)
         raise SpawnError("spawn", f"cannot set the resource limits {raised}: {error_text(error)}") from None

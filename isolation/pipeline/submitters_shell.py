@@ -10,7 +10,6 @@ import contextlib
 import ctypes
 import os
 import re
-import resource
 import shlex
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
@@ -19,6 +18,7 @@ from pathlib import Path
 
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher.output_note import WORK
+from mesos_actor.isolation.launcher.soft_limits import amount
 from mesos_actor.protocol.passed_variables import Shell, names_locale
 from mesos_actor.runtime import own_process
 
@@ -74,10 +74,6 @@ def _zone_files(zone: str) -> dict[str, str]:
 def raised_limits(shell: Shell) -> dict[str, tuple[int, int]]:
     """Return the limits in which the submitter's are higher than a task's, as far as the hard ones allow. A laptop's
     low limits are not meant for the cluster's work."""
-
-    def amount(limit: int) -> float:
-        return float("inf") if limit < 0 or limit == resource.RLIM_INFINITY else limit
-
     raised = {}
     for name in shell.limits.keys() & own_process.LIMITS:
         soft, hard = own_process.limit(name)

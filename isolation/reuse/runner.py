@@ -6,7 +6,6 @@ import array
 import contextlib
 import ctypes
 import os
-import resource
 import signal
 import socket
 from collections.abc import Callable, Iterator
@@ -18,6 +17,7 @@ from mesos_actor.isolation.launcher import shortcut, spawn
 from mesos_actor.isolation.launcher.cgroup_members import UNSHARE_CAPABILITY
 from mesos_actor.isolation.launcher.output_files import redirect
 from mesos_actor.isolation.launcher.program import UMASK, Program, limit_number
+from mesos_actor.isolation.launcher.soft_limits import get_limit, set_limit
 from mesos_actor.isolation.launcher.wire import pack
 from mesos_actor.isolation.memory_use import RUSAGE_BLOCK_BYTES
 from mesos_actor.isolation.portable_calls import spawn_in_session
@@ -149,7 +149,8 @@ def _limits_of(program: Program) -> Iterator[None]:
     """Have the program's limits during the block, since posix_spawn cannot set any."""
     with contextlib.ExitStack() as undo:
         for name, limit in program.limits.items():
-            undo.callback(resource.setrlimit, limit_number(name), resource.prlimit(0, limit_number(name), limit))
+            undo.callback(set_limit, limit_number(name), get_limit(limit_number(name)))
+            set_limit(limit_number(name), limit)
         yield
 
 

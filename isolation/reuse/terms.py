@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import resource
 import signal
 from typing import Any
 
@@ -20,6 +19,7 @@ from mesos_actor.isolation.launcher.program import (
     encode_program,
     limit_number,
 )
+from mesos_actor.isolation.launcher.soft_limits import amount, get_limit
 from mesos_actor.isolation.launcher.wire import pack
 
 STARTED = "started"
@@ -145,8 +145,8 @@ def _is_supported(program: Program) -> bool:
 
 def _only_raises(name: str, soft: int, hard: int) -> bool:
     """A runner has a task's limits for a moment, and could neither work under a low one nor undo a hard one."""
-    own_soft, own_hard = resource.getrlimit(limit_number(name))
-    return hard == own_hard and (soft == hard or 0 <= own_soft <= soft)
+    own_soft, own_hard = get_limit(limit_number(name))
+    return hard == own_hard and amount(own_soft) <= amount(soft)
 
 
 def forbid_reuse(parent: int) -> None:

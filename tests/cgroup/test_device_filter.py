@@ -15,7 +15,8 @@ from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule, atta
 if TYPE_CHECKING:
     Run = Any
 
-pytestmark = pytest.mark.cgroup
+# The forked children take no lock that another thread could hold.
+pytestmark = [pytest.mark.cgroup, pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")]
 TRY = """
 cd "$TMPDIR" && rm -f mem null disk
 head -c 1 /dev/zero >/dev/null && echo zero

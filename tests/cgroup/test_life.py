@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     Kit = Any
     Run = Any
 
-pytestmark = pytest.mark.cgroup
+# The forked children take no lock that another thread could hold.
+pytestmark = [pytest.mark.cgroup, pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")]
 TOP = "/sys/fs/cgroup"
 MIB = 1 << 20
 NOBODY = 65_534

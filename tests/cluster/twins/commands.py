@@ -25,6 +25,7 @@ SHELL = {
     "a time zone": Situation("TZ=CET-1CEST on date -d @1720000000 '+%H %Z'"),
     "a umask": Situation("umask 027; on sh -c 'umask; touch new; stat -c %a new'"),
     "higher limits": Situation("ulimit -Ss 65536; ulimit -Sc 5; on bash -c 'ulimit -s; ulimit -c'"),
+    "no limit": Situation("ulimit -Ss unlimited; on bash -c 'ulimit -s'"),
     "a variable with the folder's path": Situation(
         """DATA=$PWD/data on sh -c 'echo new >data/b; cat "$DATA"/*'""", "mkdir data; echo old >data/a"
     ),

@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import resource
 import subprocess
 from pathlib import Path
 
@@ -37,11 +36,11 @@ def test_only_whole_paths_lead_into_the_copy():
 
 
 def test_limits_only_rise_and_stay_below_the_hard_ones(monkeypatch):
-    own = {"STACK": (8, resource.RLIM_INFINITY), "NOFILE": (1024, 4096), "CORE": (5, 9)}
+    own = {"STACK": (8, -1), "NOFILE": (1024, 4096), "CORE": (5, 9)}
     monkeypatch.setattr(submitters_shell.own_process, "limit", own.get)
-    shell = Shell({"STACK": resource.RLIM_INFINITY, "NOFILE": 1 << 70, "CORE": 0, "NICE": 40})
+    shell = Shell({"STACK": -1, "NOFILE": 1 << 70, "CORE": 0, "NICE": 40})
 
-    assert raised_limits(shell) == {"stack": (resource.RLIM_INFINITY,) * 2, "nofile": (4096, 4096)}
+    assert raised_limits(shell) == {"stack": (-1, -1), "nofile": (4096, 4096)}
 
 
 def test_stubs_keep_names_as_text_and_inside_their_folder(tmp_path):

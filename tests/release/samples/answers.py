@@ -6,6 +6,7 @@ is a pattern for the path of a value, such as `jobs --all[store].progress.ready`
 
 from __future__ import annotations
 
+import math
 import re
 import time
 from collections.abc import Iterator
@@ -85,6 +86,11 @@ def values_of(answer: Any, path: str) -> Iterator[tuple[str, Any]]:
         yield path, answer
 
 
+def _is_same(now: Any, before: Any) -> bool:
+    """SQLite writes 15 digits of a number into JSON, and its newer releases write 17."""
+    return math.isclose(now, before, rel_tol=1e-14) if type(now) is type(before) is float else bool(now == before)
+
+
 def await_equal(machine: Machine, recorded: dict[str, Any], release: Release, *, is_restored: bool) -> None:
     """Wait until the cluster gives each recorded value again. Hosts have to report first, and tasks to start."""
     patterns = [*RUNNING, *OF_A_LEADER, *OF_THE_CALENDAR, *OF_THE_UPGRADE, *(NOT_IN_A_BACKUP if is_restored else ())]
@@ -99,7 +105,7 @@ def await_equal(machine: Machine, recorded: dict[str, Any], release: Release, *,
             differences = [
                 f"{path} was {value!r}, and is {now.get(path, 'missing')!r}"
                 for path, value in before.items()
-                if path not in now or now[path] != value
+                if path not in now or not _is_same(now[path], value)
             ]
             if not differences:
                 break

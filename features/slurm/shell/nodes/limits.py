@@ -6,6 +6,7 @@ import resource
 import sys
 from collections.abc import Mapping
 
+from mesos_actor.isolation.launcher.soft_limits import get_limit, set_limit
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.own_process import LIMITS, soft_limits
 
@@ -27,10 +28,10 @@ def set_limits(limits: Mapping[str, int]) -> None:
     """Set our soft limits. Say so if a hard limit is in the way, and go on."""
     for name, wanted in limits.items():
         kind = getattr(resource, f"RLIMIT_{name}")
-        _, hard = resource.getrlimit(kind)
+        _, hard = get_limit(kind)
         try:
-            resource.setrlimit(kind, (wanted, hard))
+            set_limit(kind, (wanted, hard))
         except ValueError:
-            resource.setrlimit(kind, (hard, hard))
+            set_limit(kind, (hard, hard))
             if name not in ("NPROC", "MEMLOCK"):  # these follow a host's memory, so they differ unasked
                 print(f"slurmstepd: Can't propagate RLIMIT_{name}: this node's hard limit is {hard}", file=sys.stderr)

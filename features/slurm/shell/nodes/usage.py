@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.isolation.launcher.process_tree"]  # only a node needs it, and no command
+
 import contextlib
 import json
 import os

@@ -10,13 +10,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
+from mesos_actor.isolation.launcher.program import WORK
 
 NOTE_NAMES = {"stdout": ".stdout.direct", "stderr": ".stderr.direct"}
 """The names of the files in the sandbox that say where each stream goes directly."""
 WARNINGS_NAME = ".warnings"
 """The name of the file in the sandbox that holds our warnings about a task."""
-WORK = "mesos-workdir"
-"""The subfolder of the sandbox in which a task with a workdir runs (pipeline/working_directory.py)."""
 
 
 def describe_file(path: str, descriptor: int, startup_s: float = 0) -> bytes:

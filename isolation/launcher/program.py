@@ -20,6 +20,8 @@ UMASK = 0o022
 """The file mode creation mask of tasks and exec sessions that ask for no other, whatever the agent's is."""
 UNLIMITED_BYTES = 1 << 62
 """An output capacity that is never reached, which lets a task write freely."""
+WORK = "mesos-workdir"
+"""The subfolder of the sandbox in which a task with a workdir runs (pipeline/working_directory.py)."""
 
 SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused", "lease"))
 """The fields that leave no mark on the new process, so any path can support them."""

@@ -17,7 +17,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from mesos_actor.isolation.inside import closed_after
-from mesos_actor.isolation.launcher.output_note import WORK
+from mesos_actor.isolation.launcher.program import WORK
 from mesos_actor.isolation.launcher.soft_limits import amount
 from mesos_actor.protocol.passed_variables import Shell, names_locale
 from mesos_actor.runtime import own_process

@@ -122,7 +122,8 @@ class OwnModules:
             for name, file in sorted(files.items()):
                 # Without a time, because the archive's digest is the version of the code.
                 entry = zipfile.ZipInfo(f"{name}/" if stat.S_ISDIR(file.mode) else name)
-                entry.external_attr = file.mode << 16
+                if file.mode & stat.S_IXUSR:  # the modes of other files follow the user's umask
+                    entry.external_attr = file.mode << 16
                 archive.writestr(entry, file.content, zipfile.ZIP_DEFLATED)
         data = buffer.getvalue()
         return data, digest_of(data)

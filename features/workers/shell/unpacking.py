@@ -21,7 +21,8 @@ def unpack_modules(sandbox: Path) -> Path | None:
         with zipfile.ZipFile(archive) as opened:
             for member in opened.infolist():
                 path = Path(opened.extract(member, directory))
-                if not member.is_dir() and (mode := member.external_attr >> 16 & _KEPT_MODE):  # zipfile sets none
+                mode = member.external_attr >> 16 & _KEPT_MODE
+                if not member.is_dir() and mode & 0o100:  # zipfile sets none
                     path.chmod(mode)
         archive.unlink()
     return directory if directory.exists() else None

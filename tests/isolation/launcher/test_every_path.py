@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import resource
 import shutil
 import signal
 import tempfile
@@ -19,6 +20,7 @@ import pytest
 
 from mesos_actor.isolation.launcher.program import FIELDS, OutputFileFields, Program, Shortcut, encode_program
 from mesos_actor.isolation.launcher.shortcut import SHORTCUT_FIELDS, with_shortcut
+from mesos_actor.isolation.launcher.soft_limits import get_limit
 from mesos_actor.isolation.reuse.terms import REUSE_FIELDS
 from mesos_actor.protocol import environment
 from tests.isolation.launcher.launcher_host import Host, _until
@@ -48,7 +50,7 @@ out=${out%:*}
 err=${err%:*}
 input=$input
 user=$(id -u)
-open_files=$(ulimit -n)
+stack=$(ulimit -s)
 umask=$(umask)
 processors=$(nproc)
 cgroup=$cgroup
@@ -95,7 +97,7 @@ def samples(top: Path, base: Program) -> dict[str, Sample]:
         "output_capacity_bytes": Sample(1 << 20, {"out": "pipe", "err": "pipe"}),
         "input": Sample(True, {"input": "fed"}),
         "user": Sample(OTHER_USER.pw_name, {"user": str(OTHER_USER.pw_uid)}),
-        "limits": Sample({"nofile": (77, 77)}, {"open_files": "77"}),
+        "limits": Sample({"stack": (77 << 20, get_limit(resource.RLIMIT_STACK)[1])}, {"stack": str(77 << 10)}),
         "umask": Sample(0o027, {"umask": "0027"}),
         "processors": Sample([max(os.sched_getaffinity(0))], {"processors": "1"}),
         "cgroup": Sample(f"{task}/cgroup.procs", {"cgroup": "joined"}),
@@ -244,6 +246,14 @@ def test_a_task_sees_every_field_by_every_path(bench: Bench, path: str) -> None:
 
         # Nothing of the sample may remain for the next task.
         assert bench.observe(base, path) == ([path], usual), f"after the field {name!r}"
+
+
+@pytest.mark.slow
+def test_a_lower_limit_gets_a_container_of_its_own(bench: Bench) -> None:
+    program = base_program(bench.top, "reuse")._replace(limits={"stack": (1 << 20, 1 << 20)})
+    paths, seen = bench.observe(program, "reuse")
+
+    assert (paths, seen["stack"]) == (["fork"], "1024")
 
 
 @pytest.mark.slow

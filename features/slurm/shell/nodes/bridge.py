@@ -6,6 +6,8 @@ A keeper's socket stays in the folder until `srun` closes the link, so that its 
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.isolation.portable_calls"]  # only a node needs it, and no command
+
 import contextlib
 import os
 import socket

@@ -35,6 +35,7 @@ from mesos_actor.apps.cli.submission.task_streams import (
     are_outputs_joined,
     is_output_collected,
 )
+from mesos_actor.apps.cli.submission.unread_input import has_unread_input
 from mesos_actor.apps.terminal.cells import duration
 from mesos_actor.features.commands.instances import INTERRUPT, FailedInstance, InstanceScheduler
 from mesos_actor.features.commands.results import CommandLocation, CommandState
@@ -616,7 +617,7 @@ def run_in_foreground(
 
 def _connect_input(batch: Foreground, own_input: TaskInput) -> None:
     if batch.count > 1:
-        if own_input.waits():
+        if has_unread_input():
             _tell("the standard input is not read: with several instances each instance gets an empty input")
     elif own_input.here and batch.task_spec.terminal:
         _tell("the standard input is not read: give -i, or type with `mesos-actor attach -i TASK`")

@@ -273,7 +273,7 @@ def batch_from_options(
         list[str] | None,
         Option(
             metavar="PATH[=TARGET]",
-            help="Fetch this file from the sandbox of each finished task: model.pt=out/%a.pt; may be repeated.",
+            help="Fetch this file from the sandbox, also after a failure: model.pt=out/%a.pt; may be repeated.",
         ),
     ] = None,
     array: Annotated[

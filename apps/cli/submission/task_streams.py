@@ -57,14 +57,6 @@ class TaskInput:
         self.typed = self.here and os.isatty(descriptor)
         self._wanted: queue.SimpleQueue[int] = queue.SimpleQueue()
 
-    def waits(self) -> bool:
-        """Whether a file or pipe holds input that will be left unread."""
-        if self.repeatable:
-            return os.fstat(self._descriptor).st_size > self._begin_bytes
-        if not self.here or self.typed or not stat.S_ISFIFO(os.fstat(self._descriptor).st_mode):
-            return False
-        return fcntl.ioctl(self._descriptor, termios.FIONREAD, bytes(4)) != bytes(4)
-
     def begin(self, post: Callable[[InputRead], None]) -> None:
         """Start serving `read` requests, delivering data through `post`. Call from the main thread."""
         if self.typed:

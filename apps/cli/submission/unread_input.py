@@ -7,12 +7,14 @@ somebody else's once a part of it was read. A pipe is somebody else's if the pro
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import stat
+import sys
+import termios
 from pathlib import Path
 
 from mesos_actor.apps.cli.output import note
-from mesos_actor.apps.cli.submission.task_streams import TaskInput
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime import standard_streams
 
@@ -23,22 +25,31 @@ _REFUSAL = (
 )
 
 
+def has_unread_input(descriptor: int = 0) -> bool:
+    """Whether a file or pipe holds input that nobody has read yet."""
+    if sys.stdin is None:  # descriptor 0 was closed, and the number may now refer to another file
+        return False
+
+    found = os.fstat(descriptor)
+    if stat.S_ISREG(found.st_mode):
+        return found.st_size > os.lseek(descriptor, 0, os.SEEK_CUR)
+    return stat.S_ISFIFO(found.st_mode) and fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)) != bytes(4)
+
+
 def refuse_unread_input() -> None:
     """Raise InvalidInput if input was meant for the tasks. Call this after everything else has read its input."""
-    own_input = TaskInput()
-    if own_input.repeatable:
-        if own_input.waits() and os.lseek(0, 0, os.SEEK_CUR) == 0:
-            raise InvalidInput(_REFUSAL)
-    elif own_input.here and stat.S_ISFIFO(os.fstat(0).st_mode):
-        _refuse_pipe(own_input)
+    if sys.stdin is not None and stat.S_ISFIFO(os.fstat(0).st_mode):
+        _refuse_pipe()
+    elif has_unread_input() and os.lseek(0, 0, os.SEEK_CUR) == 0:
+        raise InvalidInput(_REFUSAL)
 
 
-def _refuse_pipe(own_input: TaskInput) -> None:
+def _refuse_pipe() -> None:
     # An empty pipe alone means nothing: ssh and cron give one to every command.
     siblings = _find_siblings()
-    if siblings is not None and (any(map(_writes_our_input, siblings)) or own_input.waits()):
+    if siblings is not None and (any(map(_writes_our_input, siblings)) or has_unread_input()):
         raise InvalidInput(_REFUSAL)
-    if own_input.waits():
+    if has_unread_input():
         note(f"mesos-actor: {_NOT_PASSED}, so that input is left unread")
 
 

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.apps.cli.submission.task_streams import MAX_LINE_BYTES, Lines, TaskInput, TaskOutput
+from mesos_actor.apps.cli.submission.unread_input import has_unread_input
 from mesos_actor.features.commands.input import InputRead
 from mesos_actor.protocol.ids import TaskId
 from tests.patience import PATIENCE_S
@@ -35,17 +36,17 @@ def test_a_file_is_read_by_offset_from_where_it_stands_and_stays_there(tmp_path:
         assert file.tell() == 6
         assert source.here is True
         assert source.repeatable is True
-        assert source.waits() is True
+        assert has_unread_input(file.fileno())
 
 
 def test_a_pipe_is_read_when_it_is_asked_for_only() -> None:
     reader, writer = os.pipe()
     source, posted = begun(reader)
-    assert not source.waits()
+    assert not has_unread_input(reader)
     os.write(writer, b"x")
     assert source.here is True
     assert source.repeatable is False
-    assert source.waits() is True
+    assert has_unread_input(reader)
     os.close(writer)
     source.read(0)
     source.read(1)

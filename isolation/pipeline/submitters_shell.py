@@ -11,7 +11,7 @@ import ctypes
 import os
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from importlib.util import find_spec
 from pathlib import Path
@@ -35,12 +35,16 @@ _LC_CTYPE_MASK = 1
 def as_at_home(env: Mapping[str, str], shell: Shell, sandbox: str, directory: str) -> dict[str, str]:
     """Return the variables of a task that starts in `directory`. Both paths are as the task sees them."""
     result = dict(env) | dict.fromkeys(missing_locales(env), DEFAULT_LOCALE) | _zone_files(env.get("TZ", ""))
+    folders = re.compile(rf"(?<![^\s:=,])(?:{'|'.join(map(re.escape, shell.folders)) or '(?!)'})(?![^\s:/,])")
+
+    def with_copies(paths: Iterable[str]) -> Iterable[str]:
+        """The original stays, since a host may see a virtual environment that git ignores."""
+        return dict.fromkeys(path for own in paths for path in (folders.sub(lambda _: directory, own), own))
+
     if shell.first or shell.last:
         stubs = [f"{sandbox.removesuffix(f'/{WORK}')}/{STUBS}"] if any(shell.first.values()) else []
-        result["PATH"] = ":".join([*shell.first, *stubs, env["PATH"], *shell.last])
-    if shell.moved:
-        folders = re.compile(rf"(?<![^\s:=,])(?:{'|'.join(map(re.escape, shell.folders))})(?![^\s:/,])")
-        result |= {name: folders.sub(lambda _: directory, env[name]) for name in shell.moved if name in env}
+        result["PATH"] = ":".join([*with_copies(shell.first), *stubs, env["PATH"], *with_copies(shell.last)])
+    result |= {name: folders.sub(lambda _: directory, env[name]) for name in shell.moved if name in env}
     return result
 
 

@@ -384,7 +384,7 @@ class _Copy:
             else:
                 self._partial = self._begin(self._files[path])
                 self._partial.write(content)
-                self._finish()
+                self._finish(self._files[path])
                 shared_bytes += len(content)
         if shared_bytes:
             self._progress.add(shared_bytes, time.monotonic())
@@ -412,7 +412,7 @@ class _Copy:
         partial.write(answer.data)
         self._progress.add(len(answer.data), time.monotonic())
         if is_whole or (is_last and await self._is_intact(file, partial, answer)):
-            self._finish()
+            self._finish(file)
             del self._files[file.path]
         elif is_last:
             self._start_again(file)
@@ -447,9 +447,9 @@ class _Copy:
             partial.set_resumable(is_resumable=True)
         return partial
 
-    def _finish(self) -> None:
+    def _finish(self, file: _File) -> None:
         assert self._partial is not None
-        self._partial.finish(self._put_in_place)
+        self._partial.finish(self._put_in_place, file.entry.modified_s)
         self._partial = None
 
     def _discard(self) -> None:

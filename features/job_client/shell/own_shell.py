@@ -52,7 +52,7 @@ def describe_shell(word: str, workdir: str, *, has_own_programs: bool) -> OwnShe
     folders = sorted({os.path.abspath(workdir), os.path.realpath(workdir)} - {"/"}) if workdir else []  # noqa: PTH100
     folders = [folder for folder in folders if not _NOT_UTF8(folder)]
     moved = [name for name, value in variables.items() if any(folder in value for folder in folders)]
-    shell = Shell(own_process.soft_limits(), folders=folders if moved else [], moved=moved)
+    shell = Shell(own_process.soft_limits(), folders=folders, moved=moved)
     if not has_own_programs:
         shell = _with_programs(shell, word)
     variables = _with_locale(variables) | {"TZ": own_process.time_zone(), SHELL: msgspec.json.encode(shell).decode()}

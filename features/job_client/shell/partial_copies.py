@@ -271,8 +271,11 @@ class PartialFile:
             return answer.digest == hashlib.sha256(data).hexdigest()
         return answer.data == data
 
-    def finish(self, put_in_place: PutInPlace) -> None:
-        """Replace the target."""
+    def finish(self, put_in_place: PutInPlace, modified_s: int | None = None) -> None:
+        """Replace the target, which gets the source's time if that is given."""
+        if modified_s is not None:
+            with contextlib.suppress(OverflowError, PermissionError):  # a share may keep no times
+                os.utime(self._file.fileno(), (modified_s, modified_s))
         about = os.fstat(self._file.fileno())
         if self._mode & 0o600 != 0o600:
             os.fchmod(self._file.fileno(), about.st_mode & self._mode)

@@ -12,6 +12,8 @@ class Situation(NamedTuple):
     """Makes the project's files."""
     results: tuple[str, ...] = ()
     """The declared files."""
+    folders: tuple[str, ...] = ()
+    """The declared folders."""
     ways: tuple[str, ...] = ("run", "submit")
 
 
@@ -40,4 +42,32 @@ SHELL = {
     "a script is no template": Situation("""on sh -c 'echo "{{ copy }}" {{ host.name }}'"""),
 }
 
-SITUATIONS = SHELL
+FOLDER = {
+    "the project's own tools": Situation(
+        "PATH=$PWD/tools:$PATH on sh -c 'printf \"#!/bin/sh\\necho new\" >tools/sort; sort'",
+        "mkdir tools; printf '#!/bin/sh\\necho old' >tools/sort; chmod +x tools/sort",
+    ),
+    "times": Situation("on ls -t a b c", "touch -d 2020-01-02 a; touch -d 2020-01-03 b; touch -d 2020-01-01 c"),
+    "modes": Situation("on stat -c '%n %a' a b d", "touch a b; mkdir d; chmod 444 a; chmod 775 b; chmod 770 d"),
+    "an empty folder": Situation("on sh -c 'echo 1 >out/x && cat out/x'", "mkdir out"),
+    "a link that leads outside": Situation("on cat data/a", "mkdir ../data; echo 1 >../data/a; ln -s ../data data"),
+    "only the user's files": Situation("on ls -A", "touch a .b"),
+}
+
+STREAMS = {
+    "a stream by its name": Situation("on sh -c 'echo first; echo second >/dev/stdout; echo third'", ways=("run",)),
+    "joined streams": Situation("on sh -c 'echo 1; echo 2 >&2; echo 3' 2>&1 | grep -x '[0-9]'", ways=("run",)),
+    "a loop around it": Situation("""while read -r n; do on echo "$n"; done <list""", "seq 2 >list", ways=("submit",)),
+    "programs that cannot start": Situation("on ./README; echo $?; on no-such; echo $?", ways=("run",)),
+}
+
+RESULTS = {
+    "the result of a failure": Situation("on sh -c 'echo 1 failed >report; exit 1'", results=("report",)),
+    "the times of a folder": Situation(
+        "on sh -c 'mkdir out; echo 1 >out/a; echo 2 >out/b; touch -d @1600000000 out/a; touch -d @1500000000 out/b'"
+        "; stat -c %Y out/*",
+        folders=("out",),
+    ),
+}
+
+SITUATIONS = SHELL | FOLDER | STREAMS | RESULTS

@@ -28,7 +28,7 @@ def typed(cluster, home, situation, way):
     project.mkdir(parents=True, exist_ok=True)
     (project / "README").write_text("A project\n")
     program = f'mesos-actor() {{ {shlex.quote(sys.executable)} -m mesos_actor "$@"; }}'
-    options = " ".join(f"--output-file {name}" for name in situation.results)
+    options = " ".join(f"--output-file {name}" for name in (*situation.results, *situation.folders))
     env = cluster.environment() | {"HOME": str(home), "OPTIONS": options, "XDG_CACHE_HOME": str(home / "cache")}
     env = {name: value for name, value in env.items() if not name.startswith("LC_")} | {"LANG": "C.UTF-8"}
     subprocess.run(["bash", "-ec", situation.setup], cwd=project, env=env, check=True)

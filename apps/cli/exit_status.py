@@ -43,8 +43,8 @@ MEANINGS = {
         "`run`: the task could not start, or ended with 0 only because it was told to end. `exec`, ssh: the cluster "
         "has failed or refused, or the task does not run, was stopped or has ended; a line on standard error says which"
     ),
-    Exit.NOT_EXECUTABLE: "`run`, `exec`, ssh: the program cannot be executed",
-    Exit.NO_PROGRAM: "`run`, `exec`, ssh: there is no such program",
+    Exit.NOT_EXECUTABLE: "`exec`, ssh: the program cannot be executed",
+    Exit.NO_PROGRAM: "`exec`, ssh: there is no such program",
     Exit.SIGNAL: "`run`, `exec`, ssh: signal N ended the task or the command; 141: nobody read its output to the end",
     Exit.INTERRUPTED: "interrupted by Ctrl-C",
     Exit.NO_CONNECTION: "ssh's own: it could not connect to the job, or has lost the connection",
@@ -63,13 +63,8 @@ def exit_of_error(error: MesosActorError) -> Exit:
     return Exit.FAILED
 
 
-def exit_of_task(exit_status: int | None, signal: int | None, message: str) -> int:
+def exit_of_task(exit_status: int | None, signal: int | None) -> int:
     """Return the exit status of `run` for a failed task: the task's own, as a shell reports it, but never 0."""
-    if exit_status is None and signal is None:  # only the agent's words tell why it has not started
-        if message.startswith("no such program"):
-            return Exit.NO_PROGRAM
-        if message.startswith("cannot execute"):
-            return Exit.NOT_EXECUTABLE
     return exit_status or (Exit.NO_STATUS if signal is None else Exit.SIGNAL + signal)
 
 

@@ -150,7 +150,7 @@ class MesosActor(Contestant):
 
     def hold(self, count: int) -> None:
         for _ in range(count):
-            self._cli("submit", "--", *SLEEP)
+            self._cli("submit", "--no-env", "--", *SLEEP)
 
     def graph(self, graph: Graph) -> None:
         tasks = [{"name": f"t{n}", "command": [TRUE], "after": [f"t{m}" for m in on]} for n, on in enumerate(graph)]

@@ -49,7 +49,8 @@ from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, Iso
 from mesos_actor.isolation.pipeline.own_view import AccountFiles, has_own_mounts_on_host, with_own_cgroup
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.isolation.pipeline.records import ExecContexts
-from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, missing_locales, raised_limits, write_stubs
+from mesos_actor.isolation.pipeline.stubs import Stubs
+from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, STUBS, missing_locales, raised_limits
 from mesos_actor.isolation.pipeline.volumes import link_volumes, make_group_volumes, prepare_checkpoint
 from mesos_actor.isolation.pipeline.working_directory import has_own_directory, with_working_directory
 from mesos_actor.isolation.privacy.plan import with_privacy
@@ -158,6 +159,7 @@ class Preparation:
         self._sources = sources
         self._homes = homes
         self._account_files = AccountFiles(work_dir / "accounts")
+        self._stubs = Stubs(work_dir / "stubs")
         self._executor_environment = executor_environment
 
     def is_slow(self, launch: LaunchContainer) -> bool:
@@ -182,8 +184,6 @@ class Preparation:
             # Once the sandbox is the user's, their other tasks could hold its lock, and so stall the agent.
             if launch.command.uris and not _needs_fetcher(launch):
                 write_carried(launch.command.uris, path, ids, launch.resources.disk_bytes())
-            if shell := shell_of(launch):
-                write_stubs(shell, path, path_of_host(launch))
             if ids is not None:
                 os.chown(path, *ids)
         except FetchError as error:
@@ -222,7 +222,10 @@ class Preparation:
                 link_volumes(launch, sandbox.path)
             except (InvalidInput, OSError) as error:
                 raise IsolatorError("sandbox", str(error)) from None
+        stubs = self._stubs_of(launch)
         added = self._isolation.prepare(launch, sandbox.path, cancelled)
+        if stubs:
+            added = msgspec.structs.replace(added, env={**added.env, STUBS: stubs})
         if launch.private or launch.secrets or (added.cgroup and has_own_mounts_on_host(added)):
             added = self._with_own_view(launch, sandbox, added)
         if has_own_directory(launch):
@@ -235,6 +238,16 @@ class Preparation:
             if _needs_fetcher(launch):
                 self._sources.note_inputs(sandbox.path, launch.command.results)
         return added
+
+    def _stubs_of(self, launch: LaunchContainer) -> str:
+        try:
+            shell = shell_of(launch)
+            return self._stubs.provide(launch.principal, shell, path_of_host(launch)) if shell else ""
+        except CommandError as error:
+            raise IsolatorError("spawn", str(error)) from None
+        except OSError as error:
+            reason = "full" if error.errno in FULL_ERRNOS else "host"
+            raise IsolatorError(reason, f"cannot write the stubs of the submitter's programs: {error}") from None
 
     def _with_own_view(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Contribution:
         try:

@@ -27,14 +27,13 @@ from mesos_actor.isolation.launcher.output_note import WARNINGS_NAME
 from mesos_actor.isolation.launcher.program import WORK
 from mesos_actor.isolation.pipeline.command import directory_of
 from mesos_actor.isolation.pipeline.isolator import Contribution
-from mesos_actor.isolation.pipeline.submitters_shell import STUBS
 from mesos_actor.isolation.pipeline.volumes import GROUP_PREFIX, source_of
 from mesos_actor.isolation.privacy.plan import may_mount
 from mesos_actor.protocol.messages.containers import LaunchContainer
 
 FIXED_PATH = "/run/mesos-sandbox"
 """The path of the sandbox of a task that has a checkpoint and no image. On the host it is an empty directory."""
-_OURS = frozenset((WORK, WARNINGS_NAME, STUBS, "lost+found"))
+_OURS = frozenset((WORK, WARNINGS_NAME, "lost+found"))
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _ACCESS_LIST = "system.posix_acl_access"
 

@@ -26,6 +26,7 @@ from mesos_actor.isolation.pipeline import volumes
 from mesos_actor.isolation.pipeline.command import directory_of
 from mesos_actor.isolation.pipeline.isolator import Contribution
 from mesos_actor.isolation.pipeline.paths import RESOLVER, TEMPORARY, directory_name
+from mesos_actor.isolation.pipeline.submitters_shell import STUBS
 from mesos_actor.isolation.privacy.probe import can_mirror_ids
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
 from mesos_actor.protocol import environment
@@ -149,7 +150,7 @@ def with_privacy(
     user_id = os.stat(sandbox).st_uid  # noqa: PTH116 - once for every task
     confine: dict[str, Any] = dict(added.confine)
     env = dict(added.env)
-    kept = [sandbox]
+    kept = [sandbox, *filter(None, [env.get(STUBS)])]
     own = ""
     if launch.secrets:
         own = str(_write_secrets(SecretFiles(work_dir), launch, confine, user_id))

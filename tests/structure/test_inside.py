@@ -75,6 +75,8 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "pipeline/stubs.provide": "a digest, in the agent's own directory",
+    "pipeline/stubs._write": "checked names of single files, in a new directory that only the agent can enter",
     "pipeline/submitters_shell._zone_files": "a checked name without dots, of which only the existence is asked",
     "checkpoint_links._note_of": "the name of a sandbox, in a directory that only the agent can write",
     "checkpoint_links.write_link": "likewise; the note's text is a checked name and the agent's own directory",

@@ -495,7 +495,7 @@ class Foreground(InstanceScheduler):
                 _tell(reason)
         if result.reason in (Reason.MAX_COMPLETION_TIME_REACHED, Reason.IDLE_LIMIT_REACHED):
             return Exit.OUT_OF_TIME
-        return exit_of_task(result.exit_status, result.signal, result.message)
+        return exit_of_task(result.exit_status, result.signal)
 
     def _tell_of_left_tasks(self, left: list[CommandLocation]) -> None:
         tasks = ", ".join(f"{location.task_id} on {location.hostname}" for location in left[:MAX_NAMED])

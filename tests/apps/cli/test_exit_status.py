@@ -148,4 +148,4 @@ def test_an_error_has_its_status(error: Any, status: Exit) -> None:
     ("code", "signal", "status"), [(7, None, 7), (None, 15, 143), (0, None, 125), (None, None, 125)]
 )
 def test_a_failed_task_never_ends_run_with_0(code: int | None, signal: int | None, status: int) -> None:
-    assert exit_of_task(code, signal, "") == status
+    assert exit_of_task(code, signal) == status

@@ -47,7 +47,7 @@ def test_a_command_that_dies_of_a_signal_gives_128_and_the_signal(shared: Cluste
 def test_a_program_that_is_not_there_is_told_in_one_line(shared: Cluster) -> None:
     ended = shared.cli("run", "--", "/no/such/program")
 
-    assert ended.status == 127, ended
+    assert ended.status == 125, ended
     assert [line for line in ended.err.splitlines() if "no such program: '/no/such/program'" in line] != []
     assert "Traceback" not in ended.err
 

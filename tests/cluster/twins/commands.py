@@ -58,7 +58,6 @@ STREAMS = {
     "a stream by its name": Situation("on sh -c 'echo first; echo second >/dev/stdout; echo third'", ways=("run",)),
     "joined streams": Situation("on sh -c 'echo 1; echo 2 >&2; echo 3' 2>&1 | grep -x '[0-9]'", ways=("run",)),
     "a loop around it": Situation("""while read -r n; do on echo "$n"; done <list""", "seq 2 >list", ways=("submit",)),
-    "programs that cannot start": Situation("on ./README; echo $?; on no-such; echo $?", ways=("run",)),
 }
 
 RESULTS = {

@@ -253,7 +253,8 @@ def test_a_lower_limit_gets_a_container_of_its_own(bench: Bench) -> None:
     program = base_program(bench.top, "reuse")._replace(limits={"stack": (1 << 20, 1 << 20)})
     paths, seen = bench.observe(program, "reuse")
 
-    assert (paths, seen["stack"]) == (["fork"], "1024")
+    assert paths == ["fork"]
+    assert seen["stack"] == "1024"
 
 
 @pytest.mark.slow

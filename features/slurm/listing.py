@@ -247,6 +247,8 @@ class SlurmJobRow:
         self.ended_s = row.ended_us // 1_000_000
         #: Whether the log was too long to be sent. Then all tasks seem not to have started.
         self.lacks_log = row.lacks_log
+        #: The registry drops the log of a large job that has completed, and with it what `scontrol` has changed.
+        self.has_dropped_log = row.outcome == "finished" and not (row.log or row.lacks_log)
         self.is_held_by_restore = row.is_held_by_restore
         self.place = row.queue or Place()
         #: Instance -> its latest task.

@@ -185,9 +185,13 @@ async def read_jobs(
 
     jobs = list(jobs_of(await client.query(QUERY, match)))
     if age_s is None or age_s > MIN_JOB_AGE_S:
-        from mesos_actor.features.slurm.shell.ended import add_ended_jobs  # `squeue` never needs the history
+        from mesos_actor.features.slurm.shell.ended import add_ended_jobs  # plain `squeue` never needs the history
 
         jobs = await add_ended_jobs(client, jobs, ids, age_s, match)
+    if runs and any(job.has_dropped_log for job in jobs):
+        from mesos_actor.features.slurm.shell.ended import restore_dropped_logs
+
+        jobs = await restore_dropped_logs(client, jobs, match)
 
     for job in jobs:
         if job.lacks_log:

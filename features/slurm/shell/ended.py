@@ -36,6 +36,17 @@ async def add_ended_jobs(
     return [by_number[number] for number in sorted(by_number)]
 
 
+async def restore_dropped_logs(client: Client, jobs: list[SlurmJobRow], match: dict[str, str]) -> list[SlurmJobRow]:
+    """Return `jobs`, with the history's row in place of each whose log the registry has dropped."""
+    match = {key: "" for key in ("ended_tasks", "sandboxes") if key in match}
+    rows: list[dict[str, Any]] = []
+    for numbers in id_lists([job.number for job in jobs if job.has_dropped_log]):
+        rows += await client.query(ENDED_QUERY, match | {"numbers": numbers})
+
+    restored = {job.number: job for job in jobs_of(rows)}
+    return [restored.get(job.number, job) for job in jobs]
+
+
 def _missing_numbers(jobs: Sequence[SlurmJobRow], ids: Sequence[JobId]) -> list[int]:
     missing = {job_id.number for job_id in ids} - {job.number for job in jobs}
     for job in jobs:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -108,3 +109,35 @@ def test_scontrol_changes_what_it_can_and_names_the_rest(env: dict[str, str], tm
     advice = "(FAILED), which is not requeued; submit it anew with sbatch"
     left_out = [f"{finished} OVER {advice}", f"{finished} ARRAY_[0] {advice} --array=0"]
     assert output.splitlines() == ["1", *left_out, "0", "no longer pending", "renamed 9:00", "ran"], errors
+
+
+LONG_SCRIPT = """
+{ echo '#!/bin/sh'; seq 2000 | sed 's/^/# /'; } >job
+id=$(submit --hold -J first --comment=old -t 10 job)
+scontrol update JobId=$id Name=second Comment=new TimeLimit=20 2>/dev/null
+scontrol release $id
+ended $id
+dropped() { python3 -c "$DROPPED" $id; }
+eventually True dropped
+sacct -nXP -j $id -o JobName,Comment,Timelimit,State
+squeue -h -t all -j $id -o '%j %k %l'
+scontrol show job $id | grep -oE '(JobName|Comment)=[^ ]*'
+"""
+DROPPED = """
+import sys
+from mesos_actor.features.slurm.listing import QUERY, jobs_of
+from mesos_actor.features.slurm.shell.cluster import connection
+print(next(jobs_of(connection().query(QUERY, {"ids": sys.argv[1]}))).has_dropped_log)
+"""
+
+
+def test_a_completed_job_with_a_long_script_keeps_its_updates(env: dict[str, str], tmp_path: Path) -> None:
+    script = LONG_SCRIPT.replace("python3", sys.executable)
+    output, errors = run_case(FUNCTIONS + script, tmp_path / "case", env | {"DROPPED": DROPPED})
+
+    assert output.splitlines() == [
+        "second|new|00:20:00|COMPLETED",
+        "second new 20:00",
+        "JobName=second",
+        "Comment=new",
+    ], errors

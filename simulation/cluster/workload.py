@@ -446,17 +446,17 @@ class Sbatch(Step, frozen=True):
 
 
 class OrderSlurmJob(Step, frozen=True):
-    """A workload step in which the owner of a Slurm job runs `scancel`, `scontrol requeue` or `scontrol release`.
+    """A workload step in which the owner of a Slurm job runs `scancel`, or changes the job with `scontrol`.
 
     Args:
         at_us: When, in microseconds since the start.
         job: The name of an earlier `Sbatch`. Without such a job, nothing happens.
-        verb: Which of the three.
-        index: The task of an array that is cancelled. None: the whole job.
+        verb: What the owner does. `comment` and `rename` update `Comment` and `JobName`, each time to a new text.
+        index: The task of an array that is cancelled, or gets the comment. None: the whole job.
     """
 
     job: str
-    verb: Literal["cancel", "requeue", "release"]
+    verb: Literal["cancel", "requeue", "release", "comment", "rename"]
     index: int | None = None
 
 

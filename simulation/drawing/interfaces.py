@@ -18,6 +18,8 @@ ARRAYS = ((), (), (0, 1, 2), (1, 2, 3, 4), (0, 2, 4))
 """The choices for the indexes of a Slurm job's `--array`; empty for a job that is no array."""
 DEPENDENCIES = ("afterok", "afterok", "afternotok", "afterany", "aftercorr", "after")
 """The choices for the kind of a Slurm job's `--dependency`."""
+DESCRIBED_SHARE = 0.5
+"""The share of the runs with Slurm jobs in which their names and comments are updated."""
 ZONES = ("UTC", "Europe/Berlin", "Asia/Kathmandu")
 """The choices for a cron job's time zone. The last is 5:45 ahead of UTC, so its minutes differ."""
 AIMED_FAULTS = ("crash", "break", "stall", "pause", "duplicate", "delay")
@@ -73,6 +75,23 @@ def _use_slurm(rng: random.Random) -> Iterator[AnyStep]:
         if rng.random() < 0.25:
             index = rng.choice((None, *job.array))
             yield workload.OrderSlurmJob(job.at_us + draw_us(rng, 1, 20), job.name, "cancel", index)
+
+
+def _draw_descriptions(seed: int, work: list[AnyStep]) -> Iterator[AnyStep]:
+    """Yield updates of the names and comments of the Slurm jobs in `work`. They have a generator of their own, so they
+    do not shift the seed's other choices."""
+    rng = random.Random(f"descriptions {seed}")
+    if rng.random() >= DESCRIBED_SHARE:
+        return
+
+    for job in (step for step in work if isinstance(step, workload.Sbatch)):
+        for _ in range(rng.randint(0, 4)):
+            at_us = job.at_us + draw_us(rng, 0, 20)
+            if rng.random() < 0.25:
+                yield workload.OrderSlurmJob(at_us, job.name, "rename")
+            else:
+                index = rng.choice(job.array) if job.array and rng.random() < 0.6 else None
+                yield workload.OrderSlurmJob(at_us, job.name, "comment", index)
 
 
 def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
@@ -155,6 +174,7 @@ def draw_interface_run(seed: int, name: str = "") -> Trial:
     length_us = interface.length_s * SECOND_US
 
     work = list(interface.draw_work(rng))
+    work += list(_draw_descriptions(seed, work))
     faults: list[AnyFault] = []
     for _ in range(rng.randint(0, 3)):
         fault = _draw_fault(rng, shape, interface)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -73,13 +73,32 @@ class Dependency(NamedTuple):
         return list(self.job.tasks.values())
 
 
+class Description(msgspec.Struct, eq=False):
+    """One text that `sbatch` or `scontrol update` has given to a job, or to the task `index` of an array."""
+
+    key: Literal["JobName", "Comment"]
+    text: str
+    index: int | None
+    asked_s: float
+    confirmed_s: float = NEVER
+
+
 class SubmittedJob(msgspec.Struct, eq=False):
     """The record of one job that a simulated user has submitted with `sbatch`."""
 
     step: Sbatch
     tasks: dict[int, SlurmTask]
     dependencies: list[Dependency]
+    descriptions: list[Description]
     released_s: float = NEVER
+
+    def possible_texts(self, key: str, index: int, listed_s: float) -> list[str]:
+        """Return what a listing that was asked for at `listed_s` may show for a task. A text is outdated once an update
+        that began after the text's confirmation is confirmed too. Updates that overlap may apply in either order."""
+        of_key = (description for description in self.descriptions if description.key == key)
+        given = [description for description in of_key if description.index in (None, index)]
+        latest_s = max(description.asked_s for description in given if description.confirmed_s < listed_s)
+        return [description.text for description in given if description.confirmed_s >= latest_s]
 
 
 def breaches_of(job: SubmittedJob, record: Record) -> Iterator[str]:

@@ -28,13 +28,14 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.messages.scheduler import OperationResult, Teardown
 from mesos_actor.protocol.task_state import CANCELLED
 from mesos_actor.simulation.cluster.agents import Runs, SimAgent
 from mesos_actor.simulation.cluster.interfaces.slurm_promises import (
     FAILURE_STATUS,
     Attempt,
     Dependency,
+    Description,
     SlurmTask,
     SubmittedJob,
     breaches_of,
@@ -63,12 +64,15 @@ class SlurmUser:
         self._live: dict[SlurmTask, listing.ListingEntry | None] = {}
         #: (job's id, task id) -> what that process has read in its variables.
         self._allocations: dict[tuple[str, str], Allocation] = {}
+        self._unconfirmed: dict[OperationId, Description] = {}
         self._query: OperationId | None = None
+        self._queried_s = 0.0
 
         for agent in sim.agents:
             self._teach_scripts(agent)
         sim.when_agent_added.append(self._teach_scripts)
         sim.world.listen(QueryResult, self._on_rows)
+        sim.world.listen(OperationResult, self._on_result)
         sim.world.schedule.after(LOOK_US, self._look)
         sim.final_checks.append(self._check)
 
@@ -89,6 +93,10 @@ class SlurmUser:
             self._cancel(job, step.index)
         elif step.verb == "requeue":
             self._requeue(job)
+        elif step.verb == "comment":
+            self._comment(job, step.index if job.step.array else None)
+        elif step.verb == "rename":
+            self._rename(job)
         else:
             self._release(job)
 
@@ -103,7 +111,9 @@ class SlurmUser:
             if name in self.jobs:
                 dependencies.append(Dependency(kind, self.jobs[name], int(index) if index else None))
 
-        job = self.jobs[step.name] = SubmittedJob(step, tasks, dependencies)
+        # No listing has the job without its first name and comment, so these count as confirmed from the outset.
+        descriptions = [Description("JobName", step.name, None, -1, -1), Description("Comment", "", None, -1, -1)]
+        job = self.jobs[step.name] = SubmittedJob(step, tasks, dependencies, descriptions)
         self._live |= dict.fromkeys(tasks.values())
         origin = Origin(USER, "login", f"/home/{USER}", self._sim.world.now_us // SECOND_US, "job.sh")
         self._submissions[job] = self._sim.clients.ask(partial(self._submission, job, origin), USER)
@@ -187,16 +197,34 @@ class SlurmUser:
             job.released_s = self._sim.now_s
             self._instruct(job, instructions.Update(hold=False))
 
-    def _instruct(self, job: SubmittedJob, request: instructions.AnyInstruction) -> None:
-        self._request(job, lambda operation_id, job_id: Instruct(operation_id, job_id, instructions.encode(request)))
+    def _comment(self, job: SubmittedJob, index: int | None) -> None:
+        comment = Description("Comment", f"comment {len(job.descriptions)}", index, self._sim.now_s)
+        job.descriptions.append(comment)
+        request = instructions.Describe(comment=comment.text, array="" if index is None else str(index))
+        self._unconfirmed[self._instruct(job, request)] = comment
 
-    def _request(self, job: SubmittedJob, make: Callable[[OperationId, FrameworkId], Message]) -> None:
+    def _rename(self, job: SubmittedJob) -> None:
+        """The new name begins with the first, by which `_on_rows` finds the job."""
+        name = Description("JobName", f"{job.step.name}:{len(job.descriptions)}", None, self._sim.now_s)
+        job.descriptions.append(name)
+        self._unconfirmed[self._instruct(job, instructions.Describe(name=name.text))] = name
+
+    def _on_result(self, _host: str, result: Message) -> None:
+        assert isinstance(result, OperationResult)
+        if result.ok and result.operation_id in self._unconfirmed:
+            self._unconfirmed.pop(result.operation_id).confirmed_s = self._sim.now_s
+
+    def _instruct(self, job: SubmittedJob, request: instructions.AnyInstruction) -> OperationId:
+        data = instructions.encode(request)
+        return self._request(job, lambda operation_id, job_id: Instruct(operation_id, job_id, data))
+
+    def _request(self, job: SubmittedJob, make: Callable[[OperationId, FrameworkId], Message]) -> OperationId:
         def request(operation_id: OperationId) -> Message | None:
             job_id = self._id_of(job)
             is_live = any(task in self._live for task in job.tasks.values())
             return make(operation_id, job_id) if job_id and is_live else None
 
-        self._sim.clients.ask(request, USER)
+        return self._sim.clients.ask(request, USER)
 
     # -- squeue -------------------------------------------------------------------------------------------------------
 
@@ -209,6 +237,7 @@ class SlurmUser:
 
         if self._live and (self._query is None or sim.clients.answer(self._query)):
             match = {"own": "", "queue": "", "ended_tasks": ""}
+            self._queried_s = sim.now_s
             self._query = sim.clients.ask(lambda operation_id: Query(operation_id, listing.QUERY, match), USER)
 
     def _on_rows(self, _host: str, result: Message) -> None:
@@ -217,7 +246,7 @@ class SlurmUser:
             return
 
         for listed in listing.jobs_of(map(json.loads, result.rows)):
-            job = self.jobs.get(listed.request.name)
+            job = self.jobs.get(listed.request.name.partition(":")[0])
             if job is None:
                 continue
             lines = [line for entry in listed.entries for line in entry.one_by_one()]
@@ -226,6 +255,7 @@ class SlurmUser:
                 return
             for line in lines:
                 self._read_line(job, line)
+                self._check_descriptions(job, line)
 
     def _read_line(self, job: SubmittedJob, line: listing.ListingEntry) -> None:
         task = job.tasks[line.indexes[0]]
@@ -240,6 +270,17 @@ class SlurmUser:
             if line.reason == NEVER and not task.is_said_never_to_start:
                 task.is_said_never_to_start = True
                 self._cancel(job, line.indexes[0])
+
+    def _check_descriptions(self, job: SubmittedJob, line: listing.ListingEntry) -> None:
+        if line.job.has_dropped_log:
+            return  # Slurm's commands then read the history, which these runs do not keep
+
+        index = line.indexes[0]
+        for key, shown in (("JobName", line.job.request.name), ("Comment", line.comment)):
+            possible = job.possible_texts(key, index, self._queried_s)
+            if shown not in possible:
+                text = f"{job.tasks[index].name} is {line.state} with the {key} {shown!r}, and not one of {possible}"
+                fail_later(self._sim.world, "slurm-descriptions-last", text)
 
     def _fail(self, text: str) -> None:
         fail_later(self._sim.world, "slurm-states-are-true", text)

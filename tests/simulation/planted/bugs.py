@@ -623,6 +623,14 @@ OF_INTERFACES = (
         new="record.restarts > 1",
     ),
     Bug(
+        "task-comment-hides-the-arrays",
+        "jobs",
+        "A task keeps its own comment although the whole array has got a newer one.",
+        "features.slurm.descriptions",
+        old="records | dict.fromkeys(of_tasks) |",
+        new="records |",
+    ),
+    Bug(
         "cron-catches-up-after-resume",
         "jobs",
         "A time at which a cron job was suspended runs after `cron resume`.",

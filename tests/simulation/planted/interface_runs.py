@@ -15,9 +15,10 @@ class Witness(NamedTuple):
 
 WITNESSES = {
     "slurm-hides-exit-code": Witness("slurm", 11, "slurm-states-are-true"),
-    "cut-step-counts-as-completed": Witness("slurm", 317, "slurm-states-are-true"),
+    "cut-step-counts-as-completed": Witness("slurm", 321, "slurm-states-are-true"),
     "aftercorr-ignores-failure": Witness("slurm", 41, "slurm-waits-hold"),
     "no-requeue-is-ignored": Witness("slurm", 89, "slurm-requeues-have-causes"),
+    "task-comment-hides-the-arrays": Witness("slurm", 12, "slurm-descriptions-last"),
     "cron-catches-up-after-resume": Witness("cron", 137, "schedules-are-kept"),
     "cron-ignores-rerun": Witness("cron", 0, "schedules-are-kept"),
     "started-call-is-taken-back": Witness("calls", 104, "functions-run-once"),

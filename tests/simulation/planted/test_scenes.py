@@ -35,7 +35,7 @@ def first_error(play: Callable[[int], object], first_seed: int, seeds: int) -> s
 DRAWN_RUNS: dict[str, Callable[[int], str]] = {
     "no-log-matching": partial(first_error, lambda seed: run_wild(seed, weather(seed)), 0),
     "leader-ready-at-old-commit": partial(first_error, lambda seed: Trial(seed, setting(seed)).run(), 1),
-    "no-requeue-runs-twice": partial(broken_invariant, Witness("slurm", 22, "slurm-requeues-have-causes")),
+    "no-requeue-runs-twice": partial(broken_invariant, Witness("slurm", 26, "slurm-requeues-have-causes")),
     "evicted-call-repeats-unasked": partial(broken_invariant, Witness("calls", 29, "functions-run-once")),
 }
 """Each plays so many small runs, of which the first has shown the bug, and returns the first failure."""

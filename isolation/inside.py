@@ -16,7 +16,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
@@ -48,10 +48,10 @@ def closed_after(descriptor: int) -> Iterator[int]:
         os.close(descriptor)
 
 
-def open_inside(root: int, path: str, flags: int, links: int = NO_LINKS, known_as: str = "") -> int:
+def open_inside(root: int, path: str, flags: int, links: int = NO_LINKS, known_as: Sequence[str] = ()) -> int:
     """Open `path` within the directory descriptor `root`. `links` is NO_LINKS, INNER_LINKS or ROOT_LINKS.
     With `known_as`, no name outside `root` is looked up, because its file system may hang: an absolute link must then
-    name `root` by its real path, or by the path `known_as`."""
+    name `root` by its real path, or by one of the paths `known_as`."""
     if links != ROOT_LINKS and "/" not in path and path not in ("", ".", "..") and not flags & os.O_PATH:
         # Most paths are a plain file name, which needs only one call that every Linux supports.
         try:
@@ -67,7 +67,7 @@ def open_inside(root: int, path: str, flags: int, links: int = NO_LINKS, known_a
     return linux_calls.open_at(root, _within(root, path, known_as), flags, NO_LINKS)
 
 
-def _within(root: int, path: str, known_as: str) -> str:
+def _within(root: int, path: str, known_as: Sequence[str]) -> str:
     """Resolve a path with an absolute symlink that points back inside `root`. If a component is concurrently replaced
     by a symlink, opening the result fails."""
     top = os.readlink(f"/proc/self/fd/{root}").rstrip("/")  # noqa: PTH115
@@ -76,8 +76,9 @@ def _within(root: int, path: str, known_as: str) -> str:
         if not link.startswith(f"{top}/"):
             raise OSError(errno.EXDEV, "it is not looked up", link)
         target = os.readlink(link)  # noqa: PTH115
-        if f"{target}/".startswith(f"{known_as}/"):
-            return top + target.removeprefix(known_as)
+        for name in known_as:
+            if f"{target}/".startswith(f"{name}/"):
+                return top + target.removeprefix(name)
         return target
 
     real = real_path(f"{top}/{path}", read_link if known_as else os.readlink)

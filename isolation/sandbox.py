@@ -27,6 +27,7 @@ from mesos_actor.isolation.host_paths.owner_names import owner_names
 from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
 from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME, files_of
 from mesos_actor.isolation.launcher.process_tree import boot_id
+from mesos_actor.isolation.launcher.program import FIXED_PATH, WORK
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
 from mesos_actor.isolation.output.sizes import printed_bytes
 from mesos_actor.isolation.pipeline.paths import sandbox_of
@@ -152,7 +153,8 @@ def _opened(sandbox: str, path: str, flags: int) -> contextlib.AbstractContextMa
 
 def _opened_below(directory: str, path: str, flags: int) -> contextlib.AbstractContextManager[int]:
     with closed_after(os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)) as top:
-        return closed_after(open_inside(top, path, flags, INNER_LINKS, directory))
+        with_checkpoint = f"{FIXED_PATH}/{WORK}" if directory.endswith(f"/{WORK}") else FIXED_PATH
+        return closed_after(open_inside(top, path, flags, INNER_LINKS, (directory, with_checkpoint)))
 
 
 def _entry(name: bytes, about: os.stat_result) -> DirectoryEntry:

@@ -25,13 +25,15 @@ _OF_A_TASK = re.compile(
     rf"(LOCAL_)?(RANK|WORLD_SIZE)|MASTER_(ADDR|PORT)|PORT(S|\d*|_.*)|HOST|GLOO_SOCKET_IFNAME|{OF_AN_MPI_RANK}"
 ).fullmatch
 _PASSWORD = re.compile(r"SECRET|PASSW|PASSPHRASE|CREDENTIAL|(^|_)(PASS|PWD?)$", re.IGNORECASE).search
-_TOKEN = re.compile(r"TOKEN(?!IZER)|WEBHOOK|COOKIE|(^|_)((API)?KEY|AUTH|AUTHORIZATION|DSN)(_|$)", re.IGNORECASE).search
+_TOKEN = re.compile(
+    r"TOKEN(?!IZER)|WEBHOOK|COOKIE|(^|_)((API)?KEY|AUTH|AUTHORIZATION|DSN|PAT)(_|$)", re.IGNORECASE
+).search
 _FIELD = re.compile(
     r"\w*(password|passwd|secret|(api|access|private)_?key|(^|auth_|access_|api_)token|authorization)", re.IGNORECASE
 ).fullmatch
 _WORDS = re.compile(r"[A-Za-z_]+").findall
 _LONG_TEXT = re.compile(f"[ -~]{{{LEAST_TOKEN_CHARS},}}").search
-_LOGIN_IN_URL = re.compile(r"://[^/\s]*:[^/\s]*@").search
+_LOGIN_IN_URL = re.compile(r"://[^/\s]*:[^/\s]*@|https?://[^/\s@]{16,}@").search
 
 
 def looks_like_credential(name: str, value: str) -> bool:

@@ -89,7 +89,7 @@ def open_regular(path: str, rules: ReadRules, sandbox: str = "") -> IO[bytes]:
 
 def _open_in_sandbox(path: str, reader: Reader | None, sandbox: str) -> IO[bytes]:
     with closed_after(os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)) as top:
-        file = read_if_regular(open_inside(top, path, os.O_PATH | os.O_CLOEXEC, INNER_LINKS, sandbox))
+        file = read_if_regular(open_inside(top, path, os.O_PATH | os.O_CLOEXEC, INNER_LINKS, (sandbox,)))
     if file is None:
         raise OSError(errno.EINVAL, "not a regular file")
     if reader is not None and not reader.may_read(file.fileno()):

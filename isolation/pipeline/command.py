@@ -128,7 +128,7 @@ def environment_of(
     if shell := shell_of(launch):
         if hosts := launch.default_env.get(LIBRARY_PATH):  # such as the libraries of its GPUs
             env[LIBRARY_PATH] = ":".join(dict.fromkeys(f"{env.get(LIBRARY_PATH) or hosts}:{hosts}".split(":")))
-        return as_at_home(env, shell, directory_of(launch.command, sandbox) or sandbox)
+        return as_at_home(env, shell, sandbox)
     return env
 
 

@@ -7,6 +7,8 @@ the agent exits.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["mesos_actor.isolation.pipeline.forked_helper"]  # the simulator also runs on other systems
+
 import contextlib
 import fcntl
 import json
@@ -19,7 +21,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from typing import IO, Any, cast
+from typing import IO, Any, TypeAlias, cast
 
 import msgspec
 
@@ -39,7 +41,7 @@ MAX_FETCHED_BYTES = 16 << 30
 TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 """The HTTP statuses that mean a temporary error (SourceAway)."""
 _PACKAGES = ("msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
-_Process = subprocess.Popen[bytes] | ForkedHelper
+_Process: TypeAlias = "subprocess.Popen[bytes] | ForkedHelper"
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18
 _PIPE_BYTES = 1 << 20

@@ -23,7 +23,7 @@ _LC_CTYPE_MASK = 1
 
 
 def as_at_home(env: Mapping[str, str], shell: Shell, directory: str) -> dict[str, str]:
-    """Return the variables of a task that starts in `directory`. That path is as the task sees it."""
+    """Return the variables of a task that sees the copy of its workdir at `directory`."""
     result = dict(env) | dict.fromkeys(missing_locales(env), DEFAULT_LOCALE) | _zone_files(env.get("TZ", ""))
     stubs = [result.pop(STUBS)] if STUBS in result else []
     folders = re.compile(rf"(?<![^\s:=,])(?:{'|'.join(map(re.escape, shell.folders)) or '(?!)'})(?![^\s:/,])")

@@ -24,15 +24,13 @@ from msgspec.structs import replace
 from mesos_actor.isolation.disk.inputs import CLOCK_OF_FILES
 from mesos_actor.isolation.inside import closed_after, remove_all
 from mesos_actor.isolation.launcher.output_note import WARNINGS_NAME
-from mesos_actor.isolation.launcher.program import WORK
+from mesos_actor.isolation.launcher.program import FIXED_PATH, WORK
 from mesos_actor.isolation.pipeline.command import directory_of
 from mesos_actor.isolation.pipeline.isolator import Contribution
 from mesos_actor.isolation.pipeline.volumes import GROUP_PREFIX, source_of
 from mesos_actor.isolation.privacy.plan import may_mount
 from mesos_actor.protocol.messages.containers import LaunchContainer
 
-FIXED_PATH = "/run/mesos-sandbox"
-"""The path of the sandbox of a task that has a checkpoint and no image. On the host it is an empty directory."""
 _OURS = frozenset((WORK, WARNINGS_NAME, "lost+found"))
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _ACCESS_LIST = "system.posix_acl_access"

@@ -150,9 +150,13 @@ def shell_of(given: GivenOptions, batch: dict[str, Any]) -> OwnShell | None:
         return None
 
     words = group.get("command") or group.get("shell", "").split()
-    workdir = "" if group["cwd"] else group.get("workdir", "")
-    has_own_path = "PATH" in (*group["env"], *passed_names(given))
-    return describe_shell(words[0] if words else "", workdir, has_own_programs=has_own_path or "packages" in group)
+    named = {*group["env"], *passed_names(given)}
+    return describe_shell(
+        words[0] if words else "",
+        group.get("workdir", ""),
+        named,
+        has_own_programs="PATH" in named or "packages" in group,
+    )
 
 
 def _typed(line: Context, given: GivenOptions) -> list[str]:

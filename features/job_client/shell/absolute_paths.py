@@ -26,7 +26,7 @@ def refuse_paths_into_workdirs(job: Mapping[str, Any], folders: Mapping[str, Fol
         if workdir not in folders or table.get("container", {}).get("image"):  # an image has paths of its own
             continue
 
-        tops = sorted(_spellings_of(workdir), key=len, reverse=True)
+        tops = sorted(spellings_of(workdir), key=len, reverse=True)
         pattern = re.compile(rf"(?:^|[={_END}])(?:-[A-Za-z])?({'|'.join(map(re.escape, tops))})(?![^/{_END}])")
         for key, text in _texts_of(table) if tops else ():
             for found in pattern.finditer(text):
@@ -40,8 +40,18 @@ def refuse_paths_into_workdirs(job: Mapping[str, Any], folders: Mapping[str, Fol
                     )
 
 
-def _spellings_of(workdir: str) -> set[str]:
-    """The shell's `$PWD` may lead through a link."""
+def variables_into(workdir: str, variables: Mapping[str, str]) -> list[str]:
+    """Return the names of the variables that have the absolute path of something that is sent. Raises InvalidInput."""
+    tops = spellings_of(workdir)
+    rests = [(name, rest) for name, value in variables.items() for top in tops for rest in value.split(top)[1:]]
+    if not rests:
+        return []
+    folder = Folder(workdir)
+    return sorted({name for name, rest in rests if _name_in_copy(rest, folder)})
+
+
+def spellings_of(workdir: str) -> set[str]:
+    """Return the workdir's absolute paths. The shell's `$PWD` may lead through a link."""
     real = os.path.realpath(workdir)
     by_shell = os.path.normpath(os.path.join(os.environ.get("PWD", ""), workdir))  # noqa: PTH118 - it joins texts
     paths = {real, os.path.abspath(workdir), by_shell}  # noqa: PTH100 - a link keeps its name

@@ -13,7 +13,7 @@ import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import pairwise
+from itertools import count, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from unicodedata import normalize
@@ -22,7 +22,7 @@ from mesos_actor.features.job_client.shell.copying import copy_files, copy_out
 from mesos_actor.features.job_client.shell.kept_files import report_fetched
 from mesos_actor.features.job_client.shell.partial_copies import PutInPlace, check_name, marked_incomplete
 from mesos_actor.features.jobs.batch.attempts import may_have_written
-from mesos_actor.features.jobs.batch.output_names import MAX_NAME_BYTES, earlier_name, file_name, locate
+from mesos_actor.features.jobs.batch.output_names import MAX_NAME_BYTES, REPLACED, earlier_name, file_name, locate
 from mesos_actor.features.jobs.shell.tasks import read_hosts
 from mesos_actor.features.jobs.summary import instance_of
 from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
@@ -112,17 +112,23 @@ class Fetcher:
             if target == path and is_earlier_attempts():
                 path.replace(path.with_name(earlier_name(path.name, part.receipt)))
             else:
-                self._set_aside(target, path)
+                self._set_aside(target, path, may_overwrite=part.is_promised)
 
         if not part.is_promised:
             self._of_failed_tasks.add(str(path))
         _put_with_time(part, path, new, target)
 
-    def _set_aside(self, file: Path, result: Path) -> None:
-        """Move a file away, which is the path `result` or lies below it."""
+    def _set_aside(self, file: Path, result: Path, *, may_overwrite: bool) -> None:
+        """Move a file away, which is the path `result` or lies below it. A failure overwrites nothing that was set
+        aside before, which may be the last good result."""
         # The name keeps its ending, so that a pattern such as `*.pt` in .gitignore still covers the file.
-        name = os.fsdecode(os.fsencode(f".replaced.{result.name}")[:MAX_NAME_BYTES])
-        kept = result.with_name(name) / file.relative_to(result)
+        for number in count(1):
+            name = f"{REPLACED}{number}.{result.name}" if number > 1 else REPLACED + result.name
+            name = os.fsdecode(os.fsencode(name)[:MAX_NAME_BYTES])
+            kept = result.with_name(name) / file.relative_to(result)
+            if may_overwrite or not os.path.lexists(kept):
+                break
+
         loss = " in place of an older file" if os.path.lexists(kept) else ""
         if file == result:
             file.replace(kept)

@@ -10,6 +10,7 @@ import contextlib
 import os
 import re
 from _blake2 import blake2b  # hashlib's, without loading OpenSSL
+from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,8 +21,10 @@ from mesos_actor.protocol import passed_variables
 from mesos_actor.protocol.passed_variables import SHELL, Shell
 from mesos_actor.runtime import own_process
 
-_OF_THE_SYSTEM = re.compile(r"/(usr|s?bin|snap|opt/homebrew|run/current-system|mnt/[a-z])(/.*)?").fullmatch
-"""The directories that a system's package manager fills, and Windows' under WSL. A host has its own."""
+_OF_THE_SYSTEM = re.compile(
+    r"(|/usr|/usr/local|/snap|/opt/homebrew|/run/current-system/sw)/(s?bin|games)/?|/usr/(lib|libexec|share)/.*"
+).fullmatch
+"""The directories that a system's package manager fills. A host has its own."""
 _OURS = frozenset(("mesos-actor", "sacct", "salloc", "sbatch", "scancel", "scontrol", "sinfo", "squeue", "srun"))
 """Any installation of these does the same."""
 _NOT_UTF8 = re.compile("[\ud800-\udfff]").search
@@ -35,9 +38,10 @@ class OwnShell(NamedTuple):
     """The names of the variables that stay at home because they look like credentials."""
 
 
-def describe_shell(word: str, workdir: str, *, has_own_programs: bool) -> OwnShell:
+def describe_shell(word: str, workdir: str, named: Collection[str], *, has_own_programs: bool) -> OwnShell:
     """Describe this process's shell for a command that begins with `word`, and starts in a copy of `workdir` if that is
-    not empty. With `has_own_programs`, the user has chosen where the task finds its programs."""
+    not empty. The variables `named` must keep their values. With `has_own_programs`,
+    the user has chosen where the task finds its programs."""
     is_in_task = "MESOS_SANDBOX" in os.environ or "SLURM_JOB_ID" in os.environ
     variables = {}
     credentials = []
@@ -49,10 +53,13 @@ def describe_shell(word: str, workdir: str, *, has_own_programs: bool) -> OwnShe
         else:
             variables[name] = value
 
-    folders = sorted({os.path.abspath(workdir), os.path.realpath(workdir)} - {"/"}) if workdir else []  # noqa: PTH100
-    folders = [folder for folder in folders if not _NOT_UTF8(folder)]
-    moved = [name for name, value in variables.items() if any(folder in value for folder in folders)]
-    shell = Shell(own_process.soft_limits(), folders=folders, moved=moved)
+    shell = Shell(own_process.soft_limits())
+    if workdir:
+        from mesos_actor.features.job_client.shell.absolute_paths import spellings_of, variables_into
+
+        folders = sorted(path for path in spellings_of(workdir) if not _NOT_UTF8(path))
+        unnamed = {name: value for name, value in variables.items() if name not in named}
+        shell = Shell(shell.limits, folders=folders, moved=variables_into(workdir, unnamed))
     if not has_own_programs:
         shell = _with_programs(shell, word)
     variables = _with_locale(variables) | {"TZ": own_process.time_zone(), SHELL: msgspec.json.encode(shell).decode()}

@@ -21,6 +21,8 @@ OF_EACH = frozenset("at")
 """The placeholders that differ for each instance."""
 DISCARD = "/dev/null"
 """The only output file that several tasks may share."""
+REPLACED = ".replaced."
+"""The prefix of the name under which a file is kept when a result replaces it."""
 MAX_NAME_BYTES = 255
 """The longest name of a file."""
 

@@ -22,6 +22,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
+from mesos_actor.features.jobs.batch.output_names import REPLACED
 from mesos_actor.features.results.shell.git_view import GitView
 from mesos_actor.features.results.shell.private_files import has_private_name, is_closed, is_key
 from mesos_actor.protocol.errors import InvalidInput
@@ -142,7 +143,7 @@ class Listing:
                     return
                 if (self._obeys_git and child.name == ".git") or (self._skips and self._skips(child)):
                     continue
-                if directory.obeys_git and _is_ignored(directory, child):
+                if directory.obeys_git and (child.name.startswith(REPLACED) or _is_ignored(directory, child)):
                     self.left_out[Omission.IGNORED].append(directory.prefix + child.name)
                     continue
 

@@ -12,6 +12,7 @@ _OPEN_TO_OTHERS = stat.S_IRGRP | stat.S_IROTH
 _KEY_NAMES = frozenset({*KEY_FILES, "agents.key", "previous.key"})
 _KEY_SIZES_BYTES = range(40, 43)
 """A cluster's key is one line of 40 characters. That tells it from a `client.key` for TLS."""
+_PUBLIC_IN_SSH = re.compile(r".*\.pub|config|known_hosts.*|authorized_keys2?").fullmatch
 _CREDENTIALS = re.compile(
     r"""id_(rsa|dsa|ecdsa|ed25519)(_sk)?
     | (?! .*\.(example|sample|template|dist)$ ) (
@@ -30,7 +31,7 @@ def is_key(path: str, found: os.stat_result) -> bool:
     directory, _, name = path.rpartition("/")
     if name in _KEY_NAMES:
         return found.st_size in _KEY_SIZES_BYTES
-    return directory.endswith("/.ssh") and name.startswith("id_") and not name.endswith(".pub")
+    return "/.ssh/" in f"/{directory}/" and not _PUBLIC_IN_SSH(name)
 
 
 def has_private_name(name: str) -> bool:

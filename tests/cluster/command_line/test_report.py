@@ -254,7 +254,7 @@ def test_apply_takes_the_definition_of_a_batch(shared: Cluster, tmp_path: Path) 
     assert group["each"] == items
     assert group["uris"] == ["sent.sh"]
     assert "secrets" not in group
-    assert "apply this: sent.sh" in text and "--env NAME" in text
+    assert "apply this: sent.sh" in text and "submit --env-all" in text
     assert tomllib.loads(shared.ok("show", "--definition", again)) == tomllib.loads(text)
     shared.ok("cancel", job, again)
 

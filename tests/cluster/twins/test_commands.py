@@ -79,6 +79,32 @@ def test_credentials_stay_at_home_and_are_named(shared, tmp_path):
     assert [("DB" in note[:80], "HF_TOKEN" in note[:80]) for note in notes] == [(1, 1), (1, 0), (1, 1), (1, 1)]
 
 
+def test_only_an_unnamed_path_of_what_is_sent_leads_into_the_copy(shared, tmp_path):
+    setup = "git init -q; mkdir sent ignored; touch sent/a ignored/a; echo ignored >.gitignore"
+    line = """
+        export SENT=$PWD/sent IGNORED=$PWD/ignored NAMED=$PWD/sent
+        OPTIONS='--env NAMED --cwd sent' on sh -c 'test "$SENT" = "$PWD" && echo "$IGNORED $NAMED"'"""
+    ended = typed(shared, tmp_path, Situation(line, setup), "run")
+
+    assert ended.stdout == f"{tmp_path}/project/ignored {tmp_path}/project/sent\n", ended.stderr
+
+
+def test_failures_destroy_no_good_result_and_what_they_replace_stays_at_home(shared, tmp_path):
+    line = """
+        on sh -c 'echo good >model'; for n in 1 2 3; do on sh -c "echo junk$n >model; exit 1"; done
+        cat .replaced.model model; OPTIONS= on ls -A"""
+    ended = typed(shared, tmp_path, Situation(line, results=("model",)), "run")
+
+    assert ended.stdout.split() == ["good", "junk3", "README", "model"], ended.stderr
+
+
+def test_an_absolute_link_of_a_task_with_a_checkpoint_is_fetched(shared, tmp_path):
+    line = """OPTIONS="$OPTIONS --checkpoint out" on sh -c 'echo best >out-5; ln -s "$PWD/out-5" best'; cat best"""
+    ended = typed(shared, tmp_path, Situation(line, results=("best",)), "submit")
+
+    assert ended.stdout == "best\n", ended.stderr
+
+
 def test_a_rerun_has_the_shell_of_its_first_attempt(shared, tmp_path):
     line = """
         job=$(SEED=7 mesos-actor submit --cpus 0.1 -- sh -c 'echo seed $SEED; exit 1'); mesos-actor wait $job >&2

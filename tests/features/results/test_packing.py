@@ -126,14 +126,14 @@ def test_a_user_who_closes_everything_sends_her_files(top: Path, purpose: Purpos
 @each_purpose
 def test_keys_stay_even_if_they_are_open_and_tracked(top: Path, purpose: Purpose) -> None:
     create_client_key(top / "keys")
-    sh(top, "mkdir .ssh tls; echo secret >.ssh/id_work; echo PEM >tls/client.key; ln -s keys/client.key link")
+    sh(top, "mkdir .ssh tls; echo secret >.ssh/work; echo PEM >tls/client.key; ln -s keys/client.key link")
     sh(top, "chmod -R a+rX .; git init -q; git add .")
 
     copy = copy_of(top, purpose)
 
-    assert [name for name in names_in(copy) if name.endswith((".key", "id_work"))] == ["tls/client.key"]
+    assert [name for name in names_in(copy) if name.endswith((".key", "work"))] == ["tls/client.key"]
     assert not (copy / "link").exists()
-    assert "keys are never sent: '.ssh/id_work', 'keys/client.key'" in Folder(str(top), purpose).describe()
+    assert "keys are never sent: '.ssh/work', 'keys/client.key'" in Folder(str(top), purpose).describe()
 
 
 @each_purpose

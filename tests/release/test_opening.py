@@ -16,6 +16,7 @@ import pytest
 from mesos_actor import _version
 from mesos_actor.apps.daemon.release_file import check_directory, open_directory
 from mesos_actor.protocol.releases import THIS, Release
+from mesos_actor.protocol.task_state import HELD_BY_RESTORE
 from mesos_actor.raft.offline import export_directory
 from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, STORE_FILE
 from tests.cluster.real_cluster import until
@@ -143,6 +144,7 @@ def test_an_old_directory_is_exported_as_it_is_and_migrated_by_the_import(tmp_pa
         machine.start("master")
         machine.start(*AGENTS, options=["--moved"])
         machine.cli("release --restored")
+        until(lambda: all(job.get("paused") != HELD_BY_RESTORE for job in machine.json("jobs")), "the schedulers know")
 
         machine.cli("release defaults", user="ann")
         machine.attempt("mesos-actor wait defaults", user="ann")

@@ -10,6 +10,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import pytest
@@ -53,6 +54,9 @@ def test_the_shop_keeps_its_orders_through_the_loss_of_a_host(bare: Cluster, rep
         try:
             with urlopen(f"https://127.0.0.1:{ports[-1]}{path}", data, LIMIT_S, context=trust) as answer:
                 return str(answer.read().decode().strip())
+        except HTTPError as error:
+            with error:
+                return str(error)
         except OSError as error:
             return str(error)
 

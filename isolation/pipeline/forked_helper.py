@@ -129,7 +129,9 @@ class ForkedHelper:
 
 def serve() -> None:
     """Be the zygote, with the control socket as standard input."""
-    with zygote.serve(socket.socket(fileno=os.dup(0))) as connection:
+    control = socket.socket(fileno=os.dup(0))
+    os.dup2(1, 0)  # a child that held the socket would hide the zygote's death
+    with zygote.serve(control) as connection:
         zygote.fork_watched(connection)
         directory, *streams = socket.recv_fds(connection, 1, 4)[1]
         with connection.makefile("rb") as lines:

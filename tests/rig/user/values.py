@@ -179,6 +179,7 @@ CONFLICTS = (
 )
 
 WITHOUT_VALUE = {
+    "--no-env": "it is how every job file runs; tests/cluster/twins compares the two",
     "--masters --key-dir --context --insecure --timeout --failover-timeout": "they say how to reach the cluster",
     "--gpus --gpu-mem": "the hosts have no GPUs",
     "--limit --revocable --revocable-cpus": "the tasks have no cgroups",

@@ -27,7 +27,7 @@ from mesos_actor.isolation.host_paths.owner_names import owner_names
 from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
 from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME, files_of
 from mesos_actor.isolation.launcher.process_tree import boot_id
-from mesos_actor.isolation.launcher.program import FIXED_PATH, WORK
+from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH, WORK
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
 from mesos_actor.isolation.output.sizes import printed_bytes
 from mesos_actor.isolation.pipeline.paths import sandbox_of

@@ -225,7 +225,3 @@ def find_pmi_obstacle(command: Command, limits: TaskLimits) -> str:
 def is_offered_pmi(command: Command, limits: TaskLimits) -> bool:
     """Whether this is a rank of a gang that can form an MPI world."""
     return GANG_RANK in command.env and command.env.get(MPI) != "none" and not find_pmi_obstacle(command, limits)
-
-
-CONNECT_EVENT = "mesos_actor.connect"
-"""No variable, but the audit event before a program uses a cluster. Python announces none for ZeroMQ's sockets."""

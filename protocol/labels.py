@@ -76,9 +76,11 @@ NAMES = (
     "mesos-actor/request",
     "mesos-actor/started-by",
     "mesos-actor/workdirs",
+    "passed-shell",
     "passed-variables",
     "passed-variables-secret",
     "slurm/mail",
+    "variables-left-at-home",
 )
 """The labels whose values are only compared, looked up or shown, so that every text is valid."""
 DOCUMENTS = ("mesos-actor/notify", "mesos-actor/output", "slurm/options", "slurm/request")

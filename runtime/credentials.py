@@ -14,7 +14,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from mesos_actor.protocol.environment import CONNECT_EVENT, CONTAINER_ID, NO_MASTERS, SECRETS, TEST_MASTERS
+from mesos_actor.protocol.audit_events import CONNECT_EVENT
+from mesos_actor.protocol.environment import CONTAINER_ID, NO_MASTERS, SECRETS, TEST_MASTERS
 from mesos_actor.protocol.errors import ConfigError, SecurityError
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.known_masters import MAX_ADDRESSES, KnownMasters

@@ -52,6 +52,7 @@ _IFF_UP = 0x1
 _MAX_DESCRIPTORS = 1 << 30
 _CREDENTIALS = struct.Struct("3i")
 _HERE = b"the command is here"
+_SYS_SETFSUID = 122 if linux_calls.PROCESSOR == "x86_64" else 151  # a launcher of 0.7 has its own syscalls.py loaded
 
 
 def enter(kinds: Sequence[str], joined: dict[str, str], maps: dict[str, list[list[int]]]) -> None:
@@ -193,7 +194,7 @@ class PidNamespace:
         try:
             signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM,))  # stays pending instead of being dropped
             if self._user_id is not None:  # the sandbox, in which init may leave a warning, is that user's
-                linux_calls.syscall(linux_calls.SYS_SETFSUID, self._user_id)
+                linux_calls.syscall(_SYS_SETFSUID, self._user_id)
                 self._follow_waiter()  # the change has cancelled that
             _drop_privileges("mesos-init", [self._inits_end.fileno()])
             confine_init()

@@ -14,7 +14,7 @@ import resource
 from typing import Any
 
 from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.launcher.soft_limits import set_limit
+from mesos_actor.isolation.launcher.limits import set_limit
 from mesos_actor.isolation.privacy.hiding import enter_landlock_domain
 from mesos_actor.isolation.spawn_errors import step
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
-from mesos_actor.isolation.launcher.program import WORK
+from mesos_actor.isolation.launcher.sandbox_layout import WORK
 
 NOTE_NAMES = {"stdout": ".stdout.direct", "stderr": ".stderr.direct"}
 """The names of the files in the sandbox that say where each stream goes directly."""

@@ -20,10 +20,6 @@ UMASK = 0o022
 """The file mode creation mask of tasks and exec sessions that ask for no other, whatever the agent's is."""
 UNLIMITED_BYTES = 1 << 62
 """An output capacity that is never reached, which lets a task write freely."""
-WORK = "mesos-workdir"
-"""The subfolder of the sandbox in which a task with a workdir runs (pipeline/working_directory.py)."""
-FIXED_PATH = "/run/mesos-sandbox"
-"""The path of the sandbox of a task that has a checkpoint and no image. On the host it is an empty directory."""
 
 SUPERVISION_FIELDS = frozenset(("team", "stop_signal", "reuse", "max_reused", "lease"))
 """The fields that leave no mark on the new process, so any path can support them."""

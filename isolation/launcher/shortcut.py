@@ -15,9 +15,10 @@ from contextlib import ExitStack, contextmanager
 
 from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
 from mesos_actor.isolation.launcher.lease import LEASE
+from mesos_actor.isolation.launcher.limits import set_limit
 from mesos_actor.isolation.launcher.output_note import write_notes
 from mesos_actor.isolation.launcher.program import Program, Shortcut
-from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits, set_limit
+from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
 
 SHORTCUT_FIELDS = frozenset(
     ("argv", "env", "cwd", "chdir", "out", "err", "user", "limits", "cgroup", "confine", "team", "reuse", "max_reused")

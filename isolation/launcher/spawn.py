@@ -18,8 +18,8 @@ from typing import Any, NoReturn, TypeVar
 
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.lease import LEASE
+from mesos_actor.isolation.launcher.limits import amount, get_limit, set_limit
 from mesos_actor.isolation.launcher.program import Program, Shortcut, limit_number
-from mesos_actor.isolation.launcher.soft_limits import amount, get_limit, set_limit
 from mesos_actor.isolation.spawn_errors import SpawnError, error_text, step
 
 RESET_SIGNALS = [

@@ -9,7 +9,7 @@ from functools import lru_cache
 from importlib.util import find_spec
 from pathlib import Path
 
-from mesos_actor.isolation.launcher.soft_limits import amount
+from mesos_actor.isolation.launcher.limits import amount
 from mesos_actor.protocol.passed_variables import Shell, names_locale
 from mesos_actor.runtime import own_process
 

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from mesos_actor.isolation.disk.inputs import CLOCK_OF_FILES
 from mesos_actor.isolation.inside import closed_after, remove_all
 from mesos_actor.isolation.launcher.output_note import WARNINGS_NAME
-from mesos_actor.isolation.launcher.program import FIXED_PATH, WORK
+from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH, WORK
 from mesos_actor.isolation.pipeline.command import directory_of
 from mesos_actor.isolation.pipeline.isolator import Contribution
 from mesos_actor.isolation.pipeline.volumes import GROUP_PREFIX, source_of

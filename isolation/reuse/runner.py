@@ -15,9 +15,9 @@ from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.confinement.namespaces import close_all_but
 from mesos_actor.isolation.launcher import shortcut, spawn
 from mesos_actor.isolation.launcher.cgroup_members import UNSHARE_CAPABILITY
+from mesos_actor.isolation.launcher.limits import get_limit, set_limit
 from mesos_actor.isolation.launcher.output_files import redirect
 from mesos_actor.isolation.launcher.program import UMASK, Program, limit_number
-from mesos_actor.isolation.launcher.soft_limits import get_limit, set_limit
 from mesos_actor.isolation.launcher.wire import pack
 from mesos_actor.isolation.memory_use import RUSAGE_BLOCK_BYTES
 from mesos_actor.isolation.portable_calls import spawn_in_session

@@ -11,6 +11,7 @@ import msgpack
 
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT
+from mesos_actor.isolation.launcher.limits import amount, get_limit
 from mesos_actor.isolation.launcher.program import (
     SUPERVISION_FIELDS,
     UNLIMITED_BYTES,
@@ -19,7 +20,6 @@ from mesos_actor.isolation.launcher.program import (
     encode_program,
     limit_number,
 )
-from mesos_actor.isolation.launcher.soft_limits import amount, get_limit
 from mesos_actor.isolation.launcher.wire import pack
 
 STARTED = "started"

@@ -12,7 +12,7 @@ from mesos_actor.actors.composition import after_commit, recovers
 from mesos_actor.actors.master_parts.access.auditor import Auditor
 from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient, request_of
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
-from mesos_actor.protocol import instructions, passed_variables
+from mesos_actor.protocol import instructions
 from mesos_actor.protocol.access import DEFAULT_ROLE, names_no_role
 from mesos_actor.protocol.audit import MAX_ITEMS, request_text, teams_text
 from mesos_actor.protocol.ids import Address, FrameworkId, Principal, Role, node_of
@@ -130,15 +130,13 @@ class Authorizer(TermPart):
 
     def owner(self, ctx: Context, sender: Address, message: Message) -> Address | None:
         """The guard of `Sender.OWNER`: audit the request, and leave the decision to its handler. Reads are not audited,
-        and neither is a framework's own end, nor the variables of a submission, which would crowd out all other lines.
+        and neither is a framework's own end.
         """
         framework = self.cluster.framework_at.get(sender) if isinstance(message, Teardown) else None
         if framework is not None and isinstance(message, Teardown) and framework.framework_id == message.framework_id:
             if may_act_for(framework.info.principal, ctx.principal):
                 return sender
-        elif (isinstance(message, Instruct) and (is_read(message) or self._polls_own_job(ctx, message))) or (
-            isinstance(message, PutSecret) and message.secret.name.startswith(passed_variables.PREFIX)
-        ):
+        elif isinstance(message, Instruct) and (is_read(message) or self._polls_own_job(ctx, message)):
             return self.client(ctx, sender, message)
         self._audit(ctx, sender, message, urgent=self.access.has(ctx.principal, "kill"))
         return self.client(ctx, sender, message)

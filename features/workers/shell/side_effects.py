@@ -19,7 +19,7 @@ from types import FrameType
 from typing import Any
 
 from mesos_actor.features.workers.shell.modules import is_own_code
-from mesos_actor.protocol.environment import CONNECT_EVENT
+from mesos_actor.protocol.audit_events import CONNECT_EVENT
 
 WRITING_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 """The flags with which `open` may change a file."""

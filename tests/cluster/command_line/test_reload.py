@@ -31,7 +31,7 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
     bare.ok("service", "apply", services[0])
     second = bare.cli("service", "apply", *UNTIL_REFUSED, services[1])
     assert second.status != 0 and "frameworks" in second.err, second
-    third = bare.cli("run", *UNTIL_REFUSED, "--", "true")
+    third = bare.cli("run", "--no-env", *UNTIL_REFUSED, "--", "true")
     assert third.status == 69 and "(max_frameworks): cancel one, or raise the limit; trying" in third.err, third
 
     file.write_text("[master]\nmax_framewroks = 9\n")
@@ -41,7 +41,7 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
     file.write_text("[master]\nmax_frameworks = 9\n")
     os.kill(bare.ready("one")["pid"], signal.SIGHUP)
     until(lambda: "setting=master.max_frameworks old=1 new=9" in process.err(), "the signal reloads")
-    bare.ok("run", "--cpus", "0.1", "--", "true")
+    bare.ok("run", "--no-env", "--cpus", "0.1", "--", "true")
 
     bare.ok("registry", "export", str(bare.directory / "saved.json"))  # a read must not change the registry
     lines = [(row["principal"], row["order"].split(), row["answer"].partition(":")[0]) for row in bare.json("audit")]

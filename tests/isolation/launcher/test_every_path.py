@@ -18,9 +18,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from mesos_actor.isolation.launcher.limits import get_limit
 from mesos_actor.isolation.launcher.program import FIELDS, OutputFileFields, Program, Shortcut, encode_program
 from mesos_actor.isolation.launcher.shortcut import SHORTCUT_FIELDS, with_shortcut
-from mesos_actor.isolation.launcher.soft_limits import get_limit
 from mesos_actor.isolation.reuse.terms import REUSE_FIELDS
 from mesos_actor.protocol import environment
 from tests.isolation.launcher.launcher_host import Host, _until

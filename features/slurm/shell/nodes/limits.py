@@ -6,7 +6,7 @@ import resource
 import sys
 from collections.abc import Mapping
 
-from mesos_actor.isolation.launcher.soft_limits import get_limit, set_limit
+from mesos_actor.isolation.launcher.limits import get_limit, set_limit
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.own_process import LIMITS, soft_limits
 

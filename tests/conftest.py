@@ -6,6 +6,7 @@ import contextlib
 import gc
 import os
 import signal
+import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -39,6 +40,8 @@ def pytest_configure() -> None:
     # GNU readline, which pytest imports, exports COLUMNS without telling Python.
     os.environ.pop("COLUMNS", None)
     os.unsetenv("COLUMNS")
+    # A typed `python3` from our home, such as pyenv's, would rightly fail in a task of another user.
+    os.environ["PATH"] = ":".join(dict.fromkeys([str(Path(sys.executable).parent), *os.get_exec_path()]))
 
     # `&` in a script and `nohup` leave signals ignored, and every program that a test starts would inherit that.
     # A handler, in contrast, ends with the exec.

@@ -105,12 +105,14 @@ class OutputPipes:
         """Before the runner's end: copy the rest, and fork a child that goes on until the pipes have no writers. The
         command's other processes may have a grace period."""
         self.copy_rest()
-        if not self._pipes or os.fork():
+        if not self._pipes:
+            return
+        os.dup2(self._pipes[0].file, 1)  # by this the launcher knows whose process the child is, from its first moment
+        if os.fork():
             return
 
         try:
             linux_calls.set_name(RELAY_NAME)
-            os.dup2(self._pipes[0].file, 1)  # by this the launcher knows whose process we are
             poll = select.poll()
             for pipe in self._pipes:
                 os.close(pipe.writer)

@@ -14,7 +14,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from mesos_actor.protocol.audit_events import CONNECT_EVENT
 from mesos_actor.protocol.environment import CONTAINER_ID, NO_MASTERS, SECRETS, TEST_MASTERS
 from mesos_actor.protocol.errors import ConfigError, SecurityError
 from mesos_actor.protocol.ids import Address
@@ -58,7 +57,7 @@ def credentials(
     `masters`: `host:port` items, as comma-separated text or a list. If None or empty, MESOS_ACTOR_MASTERS is used, else
     the key directory's list, else the one-host cluster. Raises ConfigError, SecurityError.
     """
-    sys.audit(CONNECT_EVENT)
+    sys.audit("mesos_actor.connect")  # Python announces no event for ZeroMQ's sockets
     given = masters or os.environ.get("MESOS_ACTOR_MASTERS")
     named = master_addresses(given) if given else ()
     directory = given_key_dir(key_dir, named) or user_key_dir()

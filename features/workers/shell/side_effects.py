@@ -19,7 +19,6 @@ from types import FrameType
 from typing import Any
 
 from mesos_actor.features.workers.shell.modules import is_own_code
-from mesos_actor.protocol.audit_events import CONNECT_EVENT
 
 WRITING_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 """The flags with which `open` may change a file."""
@@ -34,7 +33,7 @@ _ACTS = {
     **dict.fromkeys(("socket.connect", "socket.bind", "socket.sendto", "socket.sendmsg"), "uses the network"),
     **dict.fromkeys(("os.putenv", "os.unsetenv"), "changes a variable that the cluster sets"),
     "os.chdir": "changes the working directory",
-    CONNECT_EVENT: "uses the cluster",
+    "mesos_actor.connect": "uses the cluster",
 }
 _OF_THE_CLUSTER = re.compile(rb"MESOS_.*|\w+_VISIBLE_DEVICES").fullmatch
 _WRITERS = re.compile(

@@ -1,4 +1,4 @@
-"""Makes a typed command's task like its submitter's shell: the locale, the time zone, the limits and the programs."""
+"""Makes a typed command's task like its submitter's shell: the locale, the time zone, the limits and PATH."""
 
 from __future__ import annotations
 

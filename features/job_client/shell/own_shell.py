@@ -9,6 +9,7 @@ import _locale
 import contextlib
 import os
 import re
+import time
 from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 from collections.abc import Collection
 from pathlib import Path
@@ -21,6 +22,8 @@ from mesos_actor.protocol import passed_variables
 from mesos_actor.protocol.passed_variables import SHELL, Shell
 from mesos_actor.runtime import own_process
 
+KEPT_S = 90 * 86_400
+"""How long the copy of a shell stays at least, after its last job was submitted."""
 _OF_THE_SYSTEM = re.compile(
     r"(|/usr|/usr/local|/snap|/opt/homebrew|/run/current-system/sw)/(s?bin|games)/?|/usr/(lib|libexec|share)/.*"
 ).fullmatch
@@ -125,12 +128,24 @@ def remember(shell: OwnShell) -> str:
         if not salt.exists():
             salt.write_bytes(os.urandom(16))
         copy = _cache() / blake2b(salt.read_bytes() + data, digest_size=16).hexdigest()
-        if not copy.exists():
+        if copy.exists():
+            copy.touch()
+        else:
             draft = copy.with_suffix(f".{os.getpid()}")
             draft.write_bytes(data)
             draft.rename(copy)
+            if copy.name.startswith("00"):  # now and then, since a loop over seeds makes a copy each time
+                _remove_unused()
         return copy.name
     return "lost"
+
+
+def _remove_unused() -> None:
+    oldest_s = time.time() - KEPT_S
+    for copy in _cache().iterdir():
+        with contextlib.suppress(FileNotFoundError):  # another command was first
+            if copy.name != "salt" and copy.stat().st_mtime < oldest_s:
+                copy.unlink()
 
 
 def recall(name: str) -> OwnShell | None:

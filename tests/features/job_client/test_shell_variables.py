@@ -1,8 +1,11 @@
 from __future__ import annotations
 
+import os
+from itertools import count
+
 import pytest
 
-from mesos_actor.features.job_client.shell.own_shell import describe_shell
+from mesos_actor.features.job_client.shell.own_shell import OwnShell, describe_shell, recall, remember
 from mesos_actor.features.job_client.shell_variables import looks_like_credential
 from mesos_actor.protocol.passed_variables import SHELL
 
@@ -27,3 +30,16 @@ def test_only_the_systems_own_directories_are_left_to_the_host(own, monkeypatch)
     described = describe_shell("python3", "", (), has_own_programs=False).variables[SHELL]
 
     assert f'"first":{{"{own}":[]}},"word"' in described
+
+
+def test_the_copy_of_a_shell_goes_only_when_it_is_long_unused(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    unused, used = (remember(OwnShell({"SEED": seed})) for seed in "ab")
+    for path in (tmp_path / "mesos-actor-shells").iterdir():
+        os.utime(path, (1, 1))
+    remember(OwnShell({"SEED": "b"}))
+    next(seed for seed in count() if remember(OwnShell({"SEED": str(seed)})).startswith("00"))
+
+    assert recall(unused) is None
+    assert recall(used) == OwnShell({"SEED": "b"})
+    assert remember(OwnShell({"SEED": "b"})) == used

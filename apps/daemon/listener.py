@@ -210,4 +210,11 @@ def check_certificate(config: StartConfig) -> None:
     if config.http_tls != "off":
         from mesos_actor.features.gateway.shell.tls import Tls
 
-        Tls(config.key_dir or user_key_dir(), required=False)
+        try:
+            Tls(config.key_dir or user_key_dir(), required=False)
+        except ConfigError as error:
+            if "http_tls" in config.sources:
+                raise
+            raise ConfigError(
+                f"{error}. Beyond loopback, HTTP needs TLS; if nobody else can read this network, add --http-tls off"
+            ) from None

@@ -8,11 +8,13 @@ rule_files:
 
 scrape_configs:
   - job_name: mesos-actor-master
+    scheme: https
     authorization:
       credentials_file: secret
     file_sd_configs:
       - files: [masters.yml]
   - job_name: mesos-actor-agent
+    scheme: https
     authorization:
       credentials_file: secret
     file_sd_configs:

@@ -66,6 +66,7 @@ from mesos_actor.protocol.validation.image_reference import (
     is_digest,
     parse_image_reference,
 )
+from mesos_actor.protocol.validation.network import is_loopback
 
 DOCKER_HUB = "registry-1.docker.io"
 """The host that serves Docker Hub's registry API."""
@@ -359,7 +360,9 @@ class RegistrySource:
         realm = urlsplit(parameters.get("realm", ""))
         if scheme.lower() != "bearer" or realm.scheme not in ("https", "http") or not realm.netloc:
             raise ImageError(f"{self._what}: {self._host} wants an unknown kind of login: {challenge[:200]!r}")
-        if realm.scheme != "https" and not self._plain:
+        # A registry on loopback needs no consent for plain HTTP, so it must not lead the login onto a network.
+        is_allowed = self._reference.registry in self._options.insecure or realm.netloc in self._options.insecure
+        if realm.scheme != "https" and not (self._plain and (is_allowed or is_loopback(realm.hostname or ""))):
             raise ImageError(f"{self._what}: {self._host} wants us to log in without TLS, at {realm.netloc[:200]!r}")
         scope = parameters.get("scope") or f"repository:{self._reference.repository}:pull"
         query = urlencode({"service": parameters.get("service", ""), "scope": scope})

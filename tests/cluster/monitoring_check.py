@@ -73,6 +73,8 @@ def start_prometheus(stack: contextlib.ExitStack, cluster: Cluster, secret: str,
     for name, hosts in targets.items():
         (directory / f"{name}.yml").write_text(json.dumps([{"targets": hosts}]))
     (directory / "secret").write_text(secret)
+    settings = directory / "prometheus.yml"
+    settings.write_text(settings.read_text().replace("scheme: https", "scheme: http"))  # this cluster is on loopback
     subprocess.run(["promtool", "check", "config", "prometheus.yml"], cwd=directory, check=True)
     for host in (*targets["masters"], *targets["agents"]):
         lines = get(f"http://{host}/metrics", secret).splitlines(keepends=True)

@@ -32,7 +32,10 @@ START_OPTIONS = {
     "http": ("on|off", "Serve the HTTP APIs of Apache Mesos. Default: off."),
     "agent-http-port": ("PORT", "An agent's HTTP port. Default: 5051, or any free one with --port 0."),
     "hostname": ("", "The name people know this host by."),
-    "http-tls": ("on|optional|off", "TLS for HTTP, with tls.crt and tls.key of --key-dir. optional: plain HTTP too."),
+    "http-tls": (
+        "on|optional|off",
+        "TLS, with tls.crt and tls.key of --key-dir. optional: plain HTTP too. Default: on, except on loopback.",
+    ),
     "http-trust": (
         "NAME=NETWORK[,…]",
         "HTTP clients that connect from NETWORK without credentials are the user NAME. Every program there can then "

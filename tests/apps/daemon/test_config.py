@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from mesos_actor.actors.settings import AgentSettings, MasterSettings
 from mesos_actor.apps.daemon import config as config_module
 from mesos_actor.apps.daemon.config import load_config
+from mesos_actor.apps.daemon.listener import check_certificate
 from mesos_actor.apps.daemon.start_config import ProcessRole, StartConfig, own_hosts, own_master, role_of
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address
@@ -655,3 +656,35 @@ def test_settings_mean_the_same_however_they_were_saved(file: Path, form: str) -
 
     assert config.port == 6000
     assert config.hostname == "a"
+
+
+ON_A_NETWORK = [{"advertise": "10.0.0.1"}, {"bind": "0.0.0.0"}, {"as": "agent", "masters": "10.0.0.1"}]
+
+
+@pytest.mark.parametrize("options", ON_A_NETWORK)
+def test_http_on_a_network_needs_a_certificate_unless_tls_is_switched_off(options, tmp_path: Path) -> None:
+    options = {**options, "http": "on", "key_dir": str(tmp_path)}
+    assert load(options).http_tls == "on"
+    with pytest.raises(ConfigError, match=r"tls\.crt and .*Beyond loopback, HTTP needs TLS.*--http-tls off"):
+        check_certificate(load(options))
+
+    check_certificate(load(options | {"http_tls": "off"}))
+    check_certificate(load(options | {"http": "off"}))
+    check_certificate(load(options | {"bind": "127.0.0.1"}))
+
+
+@pytest.mark.parametrize(
+    ("name", "in_the_clear", "safe"),
+    [
+        ("page_url", "http://cluster.example.org", "https://cluster.example.org"),
+        ("page_url", "http://10.0.0.1:8080", "http://[::1]:8080"),
+        ("announce", "zk://me:p@ss@localhost:2181,h1:2181/mesos", "zk://me:p@ss@127.0.0.1:2181/mesos"),
+        ("announce", "zk://me:pass@h1:2181/mesos", "zk://h1:2181/mesos"),
+    ],
+)
+def test_a_setting_that_sends_a_secret_in_the_clear_needs_consent(name: str, in_the_clear: str, safe: str) -> None:
+    for options in ({"http": "on"}, {"http": "on", "http_tls": "on"}):
+        with pytest.raises(ConfigError, match=rf"{name}: .*without TLS.*--http-tls optional"):
+            load(options | {name: in_the_clear})
+        assert getattr(load(options | {name: safe}), name) == safe
+    assert getattr(load({"http": "on", "http_tls": "off", name: in_the_clear}), name) == in_the_clear

@@ -45,7 +45,7 @@ def start_nginx(cluster: Cluster, port: int) -> None:
     subprocess.run(request.split(), cwd=top, check=True, capture_output=True)
 
     server = example("work/page.md", "nginx").replace("443", f"127.0.0.1:{port}")
-    server = server.replace("10.0.0.1:5050", cluster.masters).replace("/etc/nginx", str(top))
+    server = server.replace("https://10.0.0.1:5050", f"http://{cluster.masters}").replace("/etc/nginx", str(top))
     paths = "".join(f"{kind}_temp_path {top}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     main = f"daemon off; master_process off; pid {top}/nginx.pid; events {{}}"
     file = cluster.write_file("nginx.conf", f"{main} http {{ access_log {top}/access.log; {paths} {server} }}")

@@ -229,6 +229,15 @@ def test_bad_challenges(pull: Pull, registry: Registry, challenge: str, text: st
         pull()
 
 
+def test_a_registry_on_loopback_leads_no_login_elsewhere_without_tls(pull: Pull, registry: Registry) -> None:
+    elsewhere = f"0.0.0.0:{registry.host.rpartition(':')[2]}"  # this test's own server, by no address of loopback
+    challenge = f'Bearer realm="http://{elsewhere}/token"'
+    registry.fault = lambda handler, path: handler.tell(401, WWW_Authenticate=challenge) or True
+
+    with pytest.raises(ImageError, match="wants us to log in without TLS"):
+        pull()
+
+
 def test_token_that_would_break_a_header_is_refused(pull: Pull, registry: Registry) -> None:
     registry.token = "a\\r\\nX: y"
 

@@ -95,7 +95,7 @@ def test_the_password_of_zookeeper_is_read_from_a_file_and_never_shown(tmp_path:
     url = "zk://me:sword/f@sh@h1:2181/mesos"
     (tmp_path / "url").write_text(f"{url}\n")
 
-    assert load_config({"http": "on", "announce": f"file://{tmp_path}/url"}).announce == url
+    assert load_config({"http": "on", "http_tls": "off", "announce": f"file://{tmp_path}/url"}).announce == url
     assert shown_value(url) == "zk://***@h1:2181/mesos"
     assert not any(
         "sword" in shown_value(url.replace("zk://", typo)) for typo in ("ZK://", "zk:/", "zk//", "zookeeper://")

@@ -122,7 +122,7 @@ def forward_command(
     from mesos_actor.features.commands.shell.forwarding import Forwarder
 
     async def serve(client: Client) -> None:
-        target = await resolve(client, name, job, exact=True)
+        target = await resolve(client, name, job)
         find_tasks = partial(_running_tasks, client, target, "forward to")
         forwarder = Forwarder(client, find_tasks, port, _tell)
         tunnel = await forwarder.open_tunnel()
@@ -174,7 +174,7 @@ async def _wait_for_task(client: Client, name: str) -> TaskRow:
     """Return the one task that `name` means, once it runs, and say why it waits. Raises NotFound if it will not run,
     InvalidInput if there are several, and Unavailable if no leader answers or ssh has ended."""
     ssh_pid = os.getppid()
-    target = await resolve(client, await restore_case(client, name), exact=True)
+    target = await resolve(client, await restore_case(client, name))
 
     last_reason = ""
     while os.getppid() == ssh_pid:
@@ -235,7 +235,7 @@ def signal_command(
     number = signal_number(signal)
 
     async def send(client: Client) -> None:
-        tasks = await chosen_tasks(client, await resolve(client, name, job, exact=True), must_run=True)
+        tasks = await chosen_tasks(client, await resolve(client, name, job), must_run=True)
         errors = []
         for task in tasks:
             try:

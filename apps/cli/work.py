@@ -51,7 +51,7 @@ def cancel(
     """
 
     async def find(client: Client) -> list[JobTarget]:
-        return [await resolve(client, name, exact=True) for name in names]
+        return [await resolve(client, name) for name in names]
 
     cancelled: list[JobRow] = []
     for name, target in zip(names, cluster.ask(find), strict=True):  # a misspelt name ends nothing
@@ -247,7 +247,7 @@ def _whole_batches(cluster: Connection, names: list[str], told: str) -> list[Job
 def _batches(cluster: Connection, names: list[str]) -> list[JobTarget]:
     targets = []
     for name in names:
-        job, part = cluster.ask(partial(resolve, word=name, exact=True))
+        job, part = cluster.ask(partial(resolve, word=name))
         targets += [JobTarget(attempt, part) for attempt in _meant_attempts(cluster, name, job) or [job]]
 
     for job, _ in targets:
@@ -282,7 +282,7 @@ def kill(
     """
     if for_good and grace is not None:
         raise BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
-    target = cluster.ask(lambda client: resolve(client, task, job, exact=True))
+    target = cluster.ask(lambda client: resolve(client, task, job))
     if not target.part:
         fail(
             f"{task!r} is a job; end it with: mesos-actor cancel {task}; or see: mesos-actor tasks {task}",

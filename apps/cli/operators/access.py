@@ -179,7 +179,7 @@ def _denial(cluster: Connection, access: Access, principal: str, action: str, su
 
 def _framework(cluster: Connection, subject: str) -> FrameworkInfo:
     """The job that `subject` means, or that of the task."""
-    job = cluster.ask(lambda client: resolve(client, subject, exact=True)).job
+    job = cluster.ask(lambda client: resolve(client, subject)).job
     return FrameworkInfo(job["name"], roles=tuple(job["roles"]), principal=job["principal"])
 
 

@@ -709,7 +709,7 @@ def run_command(
     if "parent" in written:
         from mesos_actor.features.jobs.shell.names import job_id
 
-        written["parent"] = job_id(cluster, written["parent"], exact=True)
+        written["parent"] = job_id(cluster, written["parent"])
 
     is_typed = interactive and given.keywords["terminal"]
     if is_typed:

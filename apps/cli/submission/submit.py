@@ -49,7 +49,7 @@ def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, wor
 
     changes = whole or changed_fields(line, given)
     indexes = given.keywords["indexes"] if is_typed(line, "indexes") else None
-    job = cluster.ask(partial(find_job, word=word, exact=True))
+    job = cluster.ask(partial(find_job, word=word))
     return draft_of_rerun(cluster, job, indexes, changes, passed_names(given))
 
 

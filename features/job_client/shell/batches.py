@@ -111,7 +111,7 @@ def _newest_id(cluster: Connection, word: str) -> str:
     from mesos_actor.features.jobs.shell.lookup import attempts_of, without_skipped
     from mesos_actor.features.jobs.shell.names import find_job
 
-    job = cluster.ask(partial(find_job, word=word, exact=True))
+    job = cluster.ask(partial(find_job, word=word))
     return without_skipped(cluster.ask(partial(attempts_of, job=job)))[-1]["framework_id"]
 
 

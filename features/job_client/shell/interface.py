@@ -27,7 +27,7 @@ from mesos_actor.features.job_client.shell.reruns import draft_of_rerun
 from mesos_actor.features.job_client.shell.results import copy_from_job
 from mesos_actor.features.job_client.shell.waiting import first_look, wait_for_jobs
 from mesos_actor.features.jobs.report.record import JobReport
-from mesos_actor.features.jobs.shell.names import find_job, resolve
+from mesos_actor.features.jobs.shell.names import find_job, find_numbered_job, resolve
 from mesos_actor.features.jobs.shell.report import read_report
 from mesos_actor.features.jobs.shell.tasks import JobTarget
 from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, group_name, program_name
@@ -161,17 +161,22 @@ class Jobs:
         """Return a job, live or ended. Among the jobs of one name, your own and the newest come first.
 
         Args:
-            job: The job's number, its id, or its whole name.
+            job: The job's number, its id, or its whole name. An `int` is always a number.
 
         Raises:
-            InvalidInput: There is no such job, or several live jobs have that name.
+            InvalidInput: There is no such job, or the text can mean several jobs.
         """
-        row = self._cluster.ask(partial(find_job, word=str(job), exact=True))
+        row = self._find_row(job)
         return Job(self._cluster, row["framework_id"], row["name"])
+
+    def _find_row(self, job: int | str) -> JobRow:
+        if isinstance(job, int):
+            return self._cluster.ask(partial(find_numbered_job, number=job))
+        return self._cluster.ask(partial(find_job, word=str(job)))
 
     def _as_rerun(self, draft: Draft, job: Job | int | str, indexes: str | Iterable[int | str] | None) -> Draft:
         (word,) = _texts([job], "again")
-        row = self._cluster.ask(partial(find_job, word=word, exact=True))
+        row = self._find_row(job if isinstance(job, int) else word)
         return draft_of_rerun(self._cluster, row, _indexes_text(indexes), draft, ())
 
 
@@ -323,7 +328,7 @@ class Job:
         return self._cluster.call(copy)
 
     def _read_row(self) -> JobRow:
-        return self._cluster.ask(partial(find_job, word=self.id, exact=True))
+        return self._cluster.ask(partial(find_job, word=self.id))
 
     async def _find_target(self, client: Client, instance: int | str | None) -> JobTarget:
         if str(instance).isdecimal():

@@ -1,21 +1,19 @@
 """Resolves a name, number or id from the command line to a job or a task, for every command that takes one.
 
-In this order, such a word is: a job's id or number; the id of a live task; a job's name, or `NAME.ROLE`; an instance,
-`web.0`; a job that only the history remembers; the id of an ended task; the beginning of just one job's name or id, or
-of one task's id. Of several that have ended, the word means the newest. An instance means its latest attempt; the
-first, whose id is the instance's name, is `web.0.0`. Among colleagues' jobs of one name, it means the asker's own,
-however old that is. The same holds for their instances, and `12.0` is the instance 0 of job 12. A number is never read
-as a job's name. If a name or a number leads to somebody else's job, a notice says whose it is.
+A word is a job's id or number; a job's whole name, or `NAME.ROLE`; an instance, `web.0`; or the id of a task. Of
+several jobs of one name, it means the live one, or else the newest. An instance means its latest attempt; the first,
+whose id is the instance's name, is `web.0.0`. Among colleagues' jobs, a word means the asker's own, however old. The
+same holds for their instances, and `12.0` is the instance 0 of job 12. If a name or a number leads to somebody else's
+job, a notice says whose it is.
 
-A command that changes something resolves with `exact`, which refuses the beginning of a name: `cancel build` must not
-end `build-prod`.
+Nothing is guessed, since `wait train && deploy` must not act on `train-small`. A word that can be read in two ways is
+refused, as `12` is if another job has that name. A colleague's choice of names cannot block the asker's own jobs.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from functools import partial
 from typing import TYPE_CHECKING
 
 from mesos_actor.features.jobs.shell.lookup import (
@@ -47,7 +45,7 @@ if TYPE_CHECKING:
 MAX_CHOICES = 8
 """How many candidates an error lists."""
 MAX_RECENT = 50
-"""The most ended jobs that are compared with the beginning of a name, or with a mistyped name."""
+"""The most ended jobs that are compared with a name, or with a mistyped name."""
 _JOB_ID = re.compile(r"[0-9a-f]{16}-[0-9]+-[0-9a-f]+")
 
 
@@ -67,9 +65,9 @@ def agents_named(agents: Sequence[HostRow], name: str) -> list[HostRow]:
 # -- jobs -----------------------------------------------------------------------------------------------------------
 
 
-def job_id(cluster: Connection, word: str, exact: bool = False) -> str:
+def job_id(cluster: Connection, word: str) -> str:
     """Return the id of the job that `word` means; "" for "". Raises like `find_job`."""
-    return word and str(cluster.ask(lambda client: find_job(client, word, exact=exact))["framework_id"])
+    return word and str(cluster.ask(lambda client: find_job(client, word))["framework_id"])
 
 
 def id_if_number(cluster: Connection, word: str) -> str:
@@ -77,18 +75,27 @@ def id_if_number(cluster: Connection, word: str) -> str:
     return job_id(cluster, word) if word.isdecimal() else word
 
 
-async def find_job(client: Client, word: str, kind: str = "", exact: bool = False) -> JobRow:
+async def find_job(client: Client, word: str, kind: str = "") -> JobRow:
     """Return the job that `word` means, among those of `kind` if that is given. Raises NotFound if there is none, and
     InvalidInput if it could mean several."""
-    for search in (_by_id, _by_name, _in_history, partial(_by_prefix, exact=exact)):
+    for search in (_by_id, _by_name, _in_history):
         if found := [job for job in await search(client, word) if kind in ("", kind_of(job))]:
             return await _choose_job(client, word, found, kind=kind)
     raise await _not_found(client, word, {"": "job", "cron": "cron job"}.get(kind, kind))
 
 
+async def find_numbered_job(client: Client, number: int) -> JobRow:
+    """Return the job with this number, whatever other jobs are named. Raises NotFound."""
+    if jobs := await _by_id(client, str(number)):
+        if jobs[0]["principal"] != await _read_asker(client) and not _are_one_shared_job(jobs):
+            _tell_whose(jobs[0])
+        return jobs[0]
+    raise await _not_found(client, str(number), "job")
+
+
 async def find_live_job(client: Client, word: str, kind: str) -> JobRow:
-    """Like `find_job` with `exact`, but raises NotFound for a job that has ended."""
-    if has_ended(job := await find_job(client, word, kind, exact=True)):
+    """Like `find_job`, but raises NotFound for a job that has ended."""
+    if has_ended(job := await find_job(client, word, kind)):
         raise NotFound(f"{label(job)} is {state_of(job)}; start it again with: mesos-actor apply FILE")
     return job
 
@@ -99,28 +106,53 @@ async def _choose_job(client: Client, word: str, jobs: Sequence[JobRow], suffix:
     if word == jobs[0]["framework_id"]:  # commands look a job up by its id again and again
         return jobs[0]
 
-    (access,) = await client.query("access")
-    asker = access["asker"]
+    asker = await _read_asker(client)
     own = [job for job in jobs if job["principal"] == asker]
-    if not own:
+    if word.isdecimal():
+        await _refuse_namesakes(client, jobs[0], asker, suffix)
+    elif not own:
         own = [job for job in await _own_jobs_of_name(client, word, jobs[0], asker) if kind in ("", kind_of(job))]
+    if len({job["name"].lower() for job in own or jobs}) > 1:  # the job `a.b`, and the job `a` of the role `b`
+        raise _ambiguous(word, list({job["name"]: job for job in own or jobs}.values()), suffix)
     if _are_one_shared_job([*jobs, *own]):
         return the_only(word, jobs, suffix)
 
     job = the_only(word, own or jobs, suffix)
     if not own:
-        tell(f"{label(job)} is a job of {job['principal']}")
+        _tell_whose(job)
     return job
+
+
+async def _read_asker(client: Client) -> str:
+    (access,) = await client.query("access")
+    return str(access["asker"])
+
+
+def _tell_whose(job: JobRow) -> None:
+    tell(f"{label(job)} is a job of {job['principal']}")
+
+
+async def _refuse_namesakes(client: Client, numbered: JobRow, asker: str, suffix: str) -> None:
+    """Raise InvalidInput if the number of this job is also the name of another job that the asker may mean."""
+    word = str(numbered["number"])
+    named = await client.query("frameworks", {"name": word})
+    if numbered["principal"] == asker:
+        named = [job for job in named if job["principal"] == asker]
+    named = named or await read_ended_jobs(client, {"name": word, "owner": asker}, 1)
+    if others := [job for job in named if job["number"] != numbered["number"]]:
+        raise _ambiguous(word, [numbered, *others], suffix)
+
+
+def _ambiguous(word: str, jobs: Sequence[JobRow], suffix: str = "") -> InvalidInput:
+    # A number would not do, because it may be the name of yet another job.
+    choices = [f"{job['framework_id']}{suffix} for {label(job)}" for job in jobs]
+    return InvalidInput(f"{word!r} can mean {len(jobs)} jobs; say which by its id: {_listed(choices)}")
 
 
 async def _own_jobs_of_name(client: Client, word: str, other: JobRow, asker: str) -> list[JobRow]:
     """Return the asker's ended jobs that `word` means as well as it means the job `other`."""
-    name = other["name"]
-    is_plain_name = name.lower().startswith(word.lower()) or name == plain_name(word, word)
-    if word.isdecimal() or not (is_plain_name or word.lower() in _lower_names(other)):
-        return []
-    jobs = await read_ended_jobs(client, {"name": name, "owner": asker}, MAX_RECENT)
-    return [job for job in jobs if is_plain_name or word.lower() in _lower_names(job)]
+    jobs = await read_ended_jobs(client, {"name": other["name"], "owner": asker}, MAX_RECENT)
+    return [job for job in jobs if word.lower() in _lower_names(job)]
 
 
 def _are_one_shared_job(jobs: Sequence[JobRow]) -> bool:
@@ -168,10 +200,7 @@ async def _by_name(client: Client, word: str) -> list[JobRow]:
     name = word.rpartition(".")[0]
     found = await client.query("frameworks", {"name": name}) if name else []
     found = [job for job in found if qualified_name(name, job["roles"]) == word]
-    found = found or await client.query("frameworks", {"name": word})
-    if not found and plain_name(word, word) != word:  # `sbatch -J 'a b'` makes the job `a-b`
-        return await client.query("frameworks", {"name": plain_name(word, word)})
-    return found
+    return found + await client.query("frameworks", {"name": word})
 
 
 async def _in_history(client: Client, word: str) -> list[JobRow]:
@@ -181,7 +210,7 @@ async def _in_history(client: Client, word: str) -> list[JobRow]:
     name = word.rpartition(".")[0]
     found = await _ended_with_name(client, name)
     found = [job for job in found if qualified_name(name, job["roles"]) == word]
-    return found or await _ended_with_name(client, word)
+    return found + await _ended_with_name(client, word)
 
 
 async def _ended_with_name(client: Client, name: str) -> list[JobRow]:
@@ -190,20 +219,6 @@ async def _ended_with_name(client: Client, name: str) -> list[JobRow]:
 
 async def _recent_jobs(client: Client) -> list[JobRow]:
     return distinct([*await client.query("frameworks"), *await read_ended_jobs(client, {}, MAX_RECENT)])
-
-
-async def _by_prefix(client: Client, word: str, exact: bool) -> list[JobRow]:
-    if word.isdecimal() or not word:  # a number that is not known must not mean some other job
-        return []
-    jobs = await _recent_jobs(client)
-    named = [job for job in jobs if job["name"].startswith(word)]
-    if len(names := sorted({job["name"] for job in named})) > 1:
-        raise InvalidInput(f"{word!r} is the beginning of several jobs' names; say which: {_listed(names)}")
-    if named and exact:
-        raise NotFound(f"there is no job {word!r}; if you mean {names[0]!r}, write its whole name, or its number")
-    if len(found := [job for job in jobs if job["framework_id"].startswith(word)]) > 1 and not named:
-        raise InvalidInput(f"{word!r} is the beginning of {len(found)} jobs' ids; give a number; see: mesos-actor jobs")
-    return named or found
 
 
 async def _not_found(client: Client, word: str, what: str) -> NotFound:
@@ -223,6 +238,11 @@ async def _not_found(client: Client, word: str, what: str) -> NotFound:
         )
 
     names = {job["name"] for job in recent} - {word}
+    plain = plain_name(word, word)  # `sbatch -J 'a b'` makes the job `a-b`
+    if meant := sorted(name for name in names if word and (name.startswith(word) or name == plain)):
+        choices = _listed([repr(name) for name in meant])
+        return NotFound(f"there is no {what} {word!r}; if you mean {choices}, write its whole name, or its number")
+
     near = "".join(f"did you mean {name!r}? Or " for name in difflib.get_close_matches(word, names, 1, 0.7))
     return NotFound(f"there is no {what} {word!r}; {near}see: mesos-actor jobs --all")
 
@@ -230,10 +250,10 @@ async def _not_found(client: Client, word: str, what: str) -> NotFound:
 # -- tasks ----------------------------------------------------------------------------------------------------------
 
 
-async def resolve(client: Client, word: str, job_word: str = "", exact: bool = False) -> JobTarget:
+async def resolve(client: Client, word: str, job_word: str = "") -> JobTarget:
     """Return the job or the task that `word` means; with `job_word`, a task of that job. Raises like `find_job`."""
     if job_word:
-        return JobTarget(await latest_run(client, await find_job(client, job_word, exact=exact)), word)
+        return JobTarget(await latest_run(client, await find_job(client, job_word)), word)
     if jobs := await _by_id(client, word):
         return JobTarget(await _choose_job(client, word, jobs))
     tasks = await client.query("tasks", {"task_id": word})
@@ -245,6 +265,10 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     if target:  # the choice among the jobs of that name is made
         own_id = "" if target.part else target.job["framework_id"]
         live = [task for task in live if task["framework_name"] != target.job["name"] or task["framework_id"] == own_id]
+    if target and not target.part:
+        others = [task for task in tasks if task["framework_name"] != target.job["name"]]
+        if others:
+            return await _choose_job_or_task(client, word, target.job, others)
     if len(live) > 1:
         numbers = _listed([str(id_number(task["framework_id"])) for task in live])
         raise InvalidInput(f"{len(live)} jobs have a task {word!r}; say which with --job: {numbers}")
@@ -266,14 +290,26 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
     if not tasks and "," not in word:
         tasks = [task_from_history(past, {}) for past in await read_history(client, "tasks", {"task_id": first_id}, 1)]
     if not tasks:
-        if jobs := await _by_prefix(client, word, exact):
-            return JobTarget(await _choose_job(client, word, jobs))
-        tasks = [task for task in await client.query("tasks") if word and task["task_id"].startswith(word)]
-        if exact or len({task["task_id"] for task in tasks}) != 1:
-            raise await _not_found(client, word, "job or task")
-        word = tasks[0]["task_id"]
+        raise await _not_found(client, word, "job or task")
     task = max(tasks, key=lambda task: task["launched_us"])
-    return JobTarget(await find_job(client, str(id_number(task["framework_id"]))), word)
+    return JobTarget(await find_numbered_job(client, id_number(task["framework_id"])), word)
+
+
+async def _choose_job_or_task(client: Client, word: str, named: JobRow, tasks: Sequence[TaskRow]) -> JobTarget:
+    """Choose between the job whose name is `word`, and other jobs' tasks with that id. Raises InvalidInput unless just
+    one of them is the asker's."""
+    asker = await _read_asker(client)
+    targets = [JobTarget(named)]
+    for framework_id in dict.fromkeys(task["framework_id"] for task in tasks):
+        targets += [JobTarget(job, word) for job in await _by_id(client, framework_id)]
+
+    targets = [target for target in targets if target.job["principal"] == asker] or targets
+    if len(targets) == 1:
+        return targets[0]
+    choices = [
+        f"--job {job['number']} for its task" if part else f"{job['number']} for the job" for job, part in targets
+    ]
+    raise InvalidInput(f"{word!r} can mean {len(targets)} jobs or tasks; say which: {_listed(choices)}")
 
 
 async def _by_job_name(client: Client, word: str, tasks: Sequence[TaskRow]) -> JobTarget | None:
@@ -333,7 +369,7 @@ def _lower_names(job: JobRow) -> tuple[str, str]:
 
 async def find_task(client: Client, word: str, job_word: str = "", must_run: bool = False) -> TaskRow:
     """Return the one task that `word` means, which may be a job's only task. Raises NotFound, InvalidInput."""
-    tasks = await chosen_tasks(client, await resolve(client, word, job_word, exact=must_run), must_run)
+    tasks = await chosen_tasks(client, await resolve(client, word, job_word), must_run)
     if len(tasks) > 1:
         ids = _listed([task["task_id"] for task in tasks])
         raise InvalidInput(f"{word!r} has {len(tasks)} tasks, and this command takes one; say which: {ids}")

@@ -35,7 +35,7 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
     until(lambda: job(bare, framework_id).get("finished") == 2, "the history has the tasks")
     assert bare.rows("tasks", framework_id=framework_id) == []
 
-    for word in (framework_id, framework_id[:-3], str(job(bare, framework_id)["number"]), "counted", "cou"):
+    for word in (framework_id, str(job(bare, framework_id)["number"]), "counted"):
         logs = bare.cli("logs", word)
         assert logs.out == "[t.0] out 0\n[t.1] out 1\n", word
         assert logs.err == "[t.0] err 0\n[t.1] err 1\n", word
@@ -44,7 +44,7 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
         assert "counted" in bare.ok("why", word)
         assert [task["task_id"] for task in bare.json("tasks", word)] == ["t.0", "t.1"]
         assert tomllib.loads(bare.ok("show", "--definition", word))["task"][0]["instances"] == 2
-        assert word == "cou" or "has ended already: finished" in bare.ok("cancel", word)
+        assert "has ended already: finished" in bare.ok("cancel", word)
     assert (
         bare.ok("logs", "t.1") == bare.ok("logs", "counted.1") == "out 1\n"
         and bare.ok("files", "cat", "t.0", "n") == "0\n"
@@ -56,7 +56,7 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
     assert {path.parent.name: path.read_text() for path in tmp_path.glob("copies/*/n")} == {"t.0": "0\n", "t.1": "1\n"}
     for words, status, text in (
         (("logs", "countde"), 1, "did you mean 'counted'?"),
-        *(((*verb.split(), "cou"), 1, "if you mean 'counted'") for verb in ("cancel", "kill", "submit --again")),
+        *(((*verb.split(), "cou"), 1, "if you mean 'counted'") for verb in ("cancel", "wait", "submit --again")),
         (("wait", "999"), 1, "there is no job '999'"),
         (("cancel", ""), 1, "there is no job or task ''"),
         (("files", "cat", "counted", "n"), 2, "say which: t.0, t.1"),
@@ -125,14 +125,14 @@ def test_jobs_have_true_states_and_a_name_that_means_several_ends_none(shared: C
     number = str(job(shared, runs)["number"])
     for name in (number, "hears"):  # the first is named as `runs` is numbered, the second as its group is named
         shared.ok("wait", shared.batch(name, shell="true"))
-    lines = (["twin"], ["twi"], ["hears.0"], [waits, "no-such-job"])
+    lines = (["twin"], ["twi"], ["hears.0"], [waits, "no-such-job"], [number])
 
-    assert [shared.cli("cancel", *words).status for words in lines] == [2, 2, 2, 1]
+    assert [shared.cli("cancel", *words).status for words in lines] == [2, 1, 2, 1, 2]
     assert [job(shared, one)["job_state"] for one in (waits, runs, fails)] == ["waiting", "running", "failed"]
     shared.ok("signal", runs, "HUP")
     until(lambda: "heard" in shared.ok("logs", runs), "the signal has arrived")
     assert shared.json("show", "--job", runs, "hears.0")["tasks"][0]["rss_bytes"] > 0
-    shared.ok("cancel", waits, number)
+    shared.ok("cancel", waits, runs)
     assert {waits, runs} <= {row["framework_id"] for row in shared.json("jobs", "--state", "cancelled")}
 
 

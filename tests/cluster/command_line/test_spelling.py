@@ -97,12 +97,14 @@ def test_an_instance_is_never_taken_for_that_of_a_job_with_the_same_name(cluster
     assert cluster.ok("cancel", "2.0") == "sweep (2): sweep.0 is not run any more\n"
 
 
-def test_a_number_that_is_also_another_jobs_name_means_the_number_with_and_without_an_index(cluster: Cluster) -> None:
+def test_a_number_that_is_also_another_jobs_name_is_refused_with_and_without_an_index(cluster: Cluster) -> None:
     for name in ("sweep", "0"):
         cluster.ok("submit", "--name", name, *SMALL, "--instances", "2", "--hold", "--", "true")
+    sweep = cluster.json("show", "sweep")["job"]["framework_id"]
 
-    assert cluster.json("show", "0")["job"]["name"] == "sweep"
-    assert cluster.ok("cancel", "0.1") == "sweep (0): sweep.1 is not run any more\n"
+    assert f"{sweep} for sweep (0)" in cluster.cli("show", "0").err
+    assert f"{sweep}.1 for sweep (0)" in cluster.cli("cancel", "0.1").err
+    assert cluster.ok("cancel", f"{sweep}.1") == "sweep (0): sweep.1 is not run any more\n"
     assert cluster.ok("cancel", "1.1") == "0 (1): 0.1 is not run any more\n"
 
 

@@ -21,7 +21,7 @@ def test_a_name_means_ones_own_job_however_old(forgotten: str) -> None:
     if forgotten == "both":
         let_the_registry_forget(sim)
 
-    for line in ("show --definition train", "show train", "show train.ads", "show tra", "show train.0"):
+    for line in ("show --definition train", "show train", "show train.ads", "show train.0"):
         text = type_command(sim, line).text
         assert "of-ann" in text and "is a job of" not in text, line
 
@@ -34,17 +34,56 @@ def test_a_command_that_takes_a_colleagues_job_says_whose_it_is() -> None:
         assert type_command(sim, line, "abe").text.count("train (0) is a job of ann") == 1, line
 
 
-def test_a_number_never_means_a_name() -> None:
-    sim = team_cluster()
-    for name, command in (("1", "true"), ("42", "false")):
-        outcome(sim, submit(sim, "batch", batch(name, command)))
+COMMANDS = ("wait", "show", "logs", "why", "cancel", "kill", "events --job", "tasks --job", "submit --again")
 
-    assert [type_command(sim, f"wait {number}").status for number in (0, 1)] == [0, 1]
+
+def test_a_part_of_a_name_or_id_means_nothing() -> None:
+    sim = team_cluster()
+    job_id = submit(sim, "batch", batch("train-small", "true"))
+    outcome(sim, job_id)
+
+    for verb in COMMANDS:
+        for word in ("train", "'train small'"):
+            ended = type_command(sim, f"{verb} {word}")
+            assert ended.status != 0 and "if you mean 'train-small'" in ended.text, (verb, word)
+        assert "there is no job" in type_command(sim, f"{verb} {job_id[:-1]}").text, verb
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_a_number_that_is_also_a_name_is_refused(is_forgotten: bool) -> None:
+    sim = team_cluster()
+    ids = []
+    for name, command in (("1", "true"), ("42", "false")):
+        ids.append(submit(sim, "batch", batch(name, command)))
+        outcome(sim, ids[-1])
+    if is_forgotten:
+        let_the_registry_forget(sim)
+
+    for line in (*(f"{verb} 1" for verb in COMMANDS), "logs 1.0"):
+        ended = type_command(sim, line)
+        assert ended.status != 0 and "can mean 2 jobs" in ended.text and all(map(ended.text.count, ids)), line
+    assert [type_command(sim, f"wait {word}").status for word in (0, *ids)] == [0, 0, 1]
     assert "for a job of that name, give its number: 1" in type_command(sim, "wait 42").text
 
 
-def test_a_name_is_found_as_it_was_given_to_sbatch() -> None:
+def test_a_colleagues_names_do_not_block_ones_own_jobs() -> None:
     sim = team_cluster()
-    outcome(sim, submit(sim, "batch", batch("a-b", "true")))
+    outcome(sim, submit(sim, "batch", batch("fit.0", "echo", "of-ann") | {"role": "ads"}))
+    for name in ("0", "fit"):
+        type_command(sim, f"submit --name {name} -- sleep 1000", "abe")
+    sim.run(10)
 
-    assert type_command(sim, "wait 'a b'").status == 0
+    for word in ("0", "fit.0"):
+        assert "of-ann" in type_command(sim, f"show {word}").text, word
+
+
+@pytest.mark.parametrize("word", ["fit.0", "fit.ads"])
+def test_a_name_that_is_also_a_part_of_another_job_is_refused(word: str) -> None:
+    sim = team_cluster()
+    for name in ("fit", word):
+        type_command(sim, f"submit --name {name} -- sleep 1000")
+    sim.run(10)
+
+    for verb in ("show", "logs", "cancel"):
+        assert "can mean 2 jobs" in type_command(sim, f"{verb} {word}").text, verb
+    assert type_command(sim, "jobs").text.count("running") == 2

@@ -10,6 +10,7 @@ which may hang alone and is killed when its task is cancelled.
     rights.py          which files of the host a launch may read
     files.py           reads such files through a helper
     accounts.py        looks up Unix users
+    passwd.py          the lookup itself, which also knows the teams' accounts
     home_states.py     tells a home that is not mounted from a user who has none
     account_waits.py   holds launches until their user and home are known
     slow_starts.py     finds the path on which a start hangs, and tells the agent

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from mesos_actor.isolation.host_paths.processes import helper_of
 from mesos_actor.isolation.host_paths.rights import Reader
 from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX
 
 MAX_AGE_S = 10.0
 """The oldest cached answer that a launch uses, so a change of an account applies within this time."""
@@ -78,7 +79,10 @@ def look_up(user: str, limit_s: float = math.inf) -> Owner | None:
     owner = None
     if user_id != os.geteuid():
         if os.geteuid() != 0:
-            raise AccountError(f"user: only an agent run by root can start a command as {user!r}; leave it empty")
+            fix = "leave it empty"
+            if user.startswith(ACCOUNT_PREFIX):
+                fix = "ask an operator to run the agent as root, or to give the team users = [':agent']"
+            raise AccountError(f"user: only an agent run by root can start a command as {user!r}; {fix}")
         owner = Owner(name, user_id, group_id, tuple(groups), home, shell)
 
     with _lock:

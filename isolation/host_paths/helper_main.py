@@ -23,6 +23,7 @@ from io import BufferedReader
 from typing import Any
 
 from mesos_actor.isolation.host_paths.home_states import find_home_state, find_mount
+from mesos_actor.isolation.host_paths.passwd import find_user
 from mesos_actor.isolation.host_paths.rights import Hidden, Reader, ReadRules, read_if_regular
 from mesos_actor.isolation.inside import real_path
 
@@ -68,9 +69,8 @@ class Calls:
 
     def find_account(self, user: str) -> tuple[str, int, int, list[int], str, str] | None:
         """The name, user id, group id, groups, home and shell of a user, given by name or number; None if unknown."""
-        try:
-            entry = pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)
-        except (KeyError, OverflowError, ValueError):
+        entry = find_user(user)
+        if entry is None:
             return None
         groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
         return entry.pw_name, entry.pw_uid, entry.pw_gid, groups, entry.pw_dir, entry.pw_shell

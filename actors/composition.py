@@ -33,6 +33,7 @@ Event = Literal[
     "term_ended",
     "committed",  # the `Command` and the records that it changed, before its `@after_commit`
     "access_changed",
+    "users_added",  # perhaps: after an invitation, or a change of the keys in files
     "framework_loaded",  # each live `FrameworkEntry`, oldest first, after `term_began`
     "framework_changed",  # the `FrameworkEntry`, after the handler in which it has subscribed, ended, or been woken
     "link_lost",  # the `Node` of a process that is no longer connected
@@ -61,6 +62,8 @@ Event = Literal[
     "vacating",  # the leader's `Vacate`
     "transfer_reported",  # the port's `TransferReport` about anything but the move of a volume
     "checkpoint_tended",  # the port's `VolumeTended` about a checkpoint's directory
+    "garbage_collected",  # the port's `GarbageCollected`, after `sandboxes_removed`
+    "space_made",  # the ids of the containers whose sandboxes a full disk has taken, before `sandboxes_removed`
     "sandboxes_removed",  # their containers' ids
 ]
 

@@ -27,7 +27,7 @@ from mesos_actor.isolation.host_paths.owner_names import owner_names
 from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
 from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME, files_of
 from mesos_actor.isolation.launcher.process_tree import boot_id
-from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH, WORK
+from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
 from mesos_actor.isolation.output.sizes import printed_bytes
 from mesos_actor.isolation.pipeline.paths import sandbox_of
@@ -147,14 +147,16 @@ def _opened(sandbox: str, path: str, flags: int) -> contextlib.AbstractContextMa
         return _opened_below(link.directory, rest or ".", flags)
     if os.path.normpath(path) not in STREAMS and (work := files_of(sandbox)) != sandbox:
         with contextlib.suppress(FileNotFoundError):
-            return _opened_below(work, path, flags)
+            return _opened_below(work, path, flags, FIXED_PATH + work.removeprefix(sandbox))
     return _opened_below(sandbox, path, flags)
 
 
-def _opened_below(directory: str, path: str, flags: int) -> contextlib.AbstractContextManager[int]:
+def _opened_below(
+    directory: str, path: str, flags: int, fixed_path: str = FIXED_PATH
+) -> contextlib.AbstractContextManager[int]:
+    """An absolute link may name `directory` also by `fixed_path`."""
     with closed_after(os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)) as top:
-        with_checkpoint = f"{FIXED_PATH}/{WORK}" if directory.endswith(f"/{WORK}") else FIXED_PATH
-        return closed_after(open_inside(top, path, flags, INNER_LINKS, (directory, with_checkpoint)))
+        return closed_after(open_inside(top, path, flags, INNER_LINKS, (directory, fixed_path)))
 
 
 def _entry(name: bytes, about: os.stat_result) -> DirectoryEntry:

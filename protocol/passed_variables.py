@@ -38,6 +38,8 @@ class Shell(Struct, frozen=True, omit_defaults=True):
     """The command's first word."""
     folders: list[str] = []
     """The workdir's absolute paths on the user's host."""
+    folder_name: str = ""
+    """The workdir's name, which the task's copy has too."""
     moved: list[str] = []
     """The variables in which those paths stand for the task's copy."""
 

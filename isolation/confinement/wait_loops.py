@@ -21,6 +21,7 @@ from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.launcher import leftovers
 from mesos_actor.isolation.launcher.output_note import add_warning
 from mesos_actor.isolation.launcher.process_tree import descendants_of
+from mesos_actor.isolation.output_pipes import MAX_LAST_READS, PIPE_READ_BYTES
 from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 
 FAILED = 127
@@ -40,11 +41,7 @@ INPUT, OUTPUT, TERMINAL = range(3)
 """The relay's descriptors of the input pipe, the output file and the command's side of the terminal."""
 READ_BYTES = 4_096
 """The size of one read by a terminal's relay."""
-MAX_LAST_READS = 256
-"""Limit on the reads after the command's exit, because its descendants may still be writing."""
 
-PIPE_READ_BYTES = 64 << 10
-"""The size of one read from an output pipe."""
 KNOWN_TO_INIT = -2
 """The value that replaces the command's pidfd if init runs one command after another, and takes their signals on its
 socket.

@@ -1,6 +1,6 @@
 """Writes the notes beside a task's output: our warnings, and where a stream goes directly. Standard library only."""
 
-# ruff: noqa: PTH100, PTH116, PTH120
+# ruff: noqa: PTH100, PTH115, PTH116, PTH120
 from __future__ import annotations
 
 import errno
@@ -42,11 +42,13 @@ def add_warning(sandbox: str, text: str) -> None:
 
 def _write(sandbox: str, name: str, flags: int, data: bytes) -> None:
     flags |= os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
+    above = os.path.dirname(sandbox)
+    if files_of(above) == sandbox:  # for a task with a workdir, the copy is the sandbox
+        sandbox = above
+
     with (
         closed_after(os.open("/", os.O_PATH)) as root,
-        closed_after(
-            open_inside(root, sandbox.removesuffix(f"/{WORK}"), os.O_PATH | os.O_DIRECTORY, ROOT_LINKS)
-        ) as folder,
+        closed_after(open_inside(root, sandbox, os.O_PATH | os.O_DIRECTORY, ROOT_LINKS)) as folder,
         open(os.open(name, flags, 0o644, dir_fd=folder), "wb") as note,
     ):
         found = os.fstat(note.fileno())
@@ -72,4 +74,8 @@ def has_note(sandbox: str, stream: str) -> bool:
 def files_of(sandbox: str) -> str:
     """Return the directory with the task's own files. Open it without following a link, since the task owns it."""
     work = f"{sandbox}/{WORK}"
-    return work if os.access(work, os.F_OK, follow_symlinks=False) else sandbox
+    try:
+        name = os.readlink(work)
+    except OSError as error:
+        return work if error.errno == errno.EINVAL else sandbox
+    return work if "/" in name or name.startswith(".") else f"{sandbox}/{name}"

@@ -24,16 +24,15 @@ from typing import NamedTuple, NoReturn
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.container import Container
 from mesos_actor.isolation.launcher.leftovers import RELAY_NAME
-from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES, Program
 from mesos_actor.isolation.launcher.spawn import close_descriptors
+from mesos_actor.isolation.output_pipes import PIPE_READ_BYTES
 from mesos_actor.isolation.spawn_errors import step
 
 CAPACITY_LINK = ".output.capacity"
 """The name of a symbolic link in the sandbox, whose text overrides `Program.output_capacity_bytes`. Unlike a file, a
 link fits on a full disk.
 """
-READ_BYTES = 64 << 10
-"""The size of one read from a task's pipe."""
 LEAST_PAUSE_MS = 5
 """The shortest interval at which a relay checks whether a full file has space again."""
 MOST_PAUSE_MS = 200
@@ -43,6 +42,7 @@ FINISH_S = 30.0
 ADOPTED_FINISH_S = 1.0
 """How long a container's exit waits for the relay of an earlier launcher. That wait blocks the launcher."""
 _FINISH = signal.SIGUSR1
+_STARTING = "start the relay of the task's output"
 
 
 def stored_bytes(file: os.stat_result) -> int:
@@ -74,7 +74,7 @@ def _has_space(stream: _Stream, sandbox: int, capacity_bytes: int) -> bool:
 
 def _copy(stream: _Stream, is_last: bool) -> None:
     """Copy a piece or, with `is_last`, all that the pipe holds. Raises OSError."""
-    size_bytes = fcntl.fcntl(stream.pipe, fcntl.F_GETPIPE_SZ) if is_last else READ_BYTES
+    size_bytes = fcntl.fcntl(stream.pipe, fcntl.F_GETPIPE_SZ) if is_last else PIPE_READ_BYTES
     try:
         data = os.read(stream.pipe, size_bytes)
     except BlockingIOError:
@@ -84,8 +84,9 @@ def _copy(stream: _Stream, is_last: bool) -> None:
 
 
 def _relay(streams: list[_Stream], sandbox: int, capacity_bytes: int, finish: int) -> int:
-    """Copy until the pipes have no writers, or `finish` is readable. Returns the errno of a failed write, or 0. The
-    pipe of such a write is closed, which is the only way to tell its writers."""
+    """Copy until the pipes have no writers, or `finish` is readable. Returns the errno of a failed write, or 0. With
+    a waiting reader, the pipe of such a write is closed, which is the only way to tell its writers. Without one the
+    task goes on, since a service must outlast a disk that was full for a moment."""
     failure = 0
     pause_ms = LEAST_PAUSE_MS
     while streams:
@@ -103,11 +104,25 @@ def _relay(streams: list[_Stream], sandbox: int, capacity_bytes: int, finish: in
                 _copy(stream, is_last)
             except OSError as error:
                 failure = error.errno or errno.EIO
-                is_last = True
+                is_last |= capacity_bytes != UNLIMITED_BYTES
             if is_last:
                 os.close(stream.pipe)
                 streams.remove(stream)
+                try:
+                    os.close(stream.file)
+                except OSError as error:  # NFS tells of a full disk only now
+                    failure = error.errno or errno.EIO
     return failure
+
+
+def _take_redirections(streams: list[_Stream], from_task: socket.socket) -> None:
+    """Until the task's exec, take the files that replace those of its sandbox. Raises OSError."""
+    while True:
+        number, files, _, _ = socket.recv_fds(from_task, 1, 1)
+        if not files:
+            return
+        os.dup2(files[0], streams[number[0] - 1].file)
+        os.close(files[0])
 
 
 def _become_relay(program: Program, from_task: socket.socket) -> NoReturn:
@@ -124,16 +139,17 @@ def _become_relay(program: Program, from_task: socket.socket) -> NoReturn:
         signal.set_wakeup_fd(wake)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [_FINISH])
 
-        _, descriptors, _, _ = socket.recv_fds(from_task, 1, 5)
+        sandbox = os.open(program.cwd, os.O_RDONLY | os.O_DIRECTORY)
+        _, descriptors, _, _ = socket.recv_fds(from_task, 1, 4)
         if not descriptors:  # the launch has failed
             os._exit(0)
-        sandbox, out_pipe, out_file, err_pipe, err_file = descriptors
+        streams = list(map(_Stream, (program.out, program.err), descriptors[::2], descriptors[1::2]))
         with contextlib.suppress(OSError):  # only `await_adopted` needs the lock
             fcntl.flock(sandbox, fcntl.LOCK_SH | fcntl.LOCK_NB)
         if os.geteuid() == 0:  # root's writes could exceed a quota. The task still cannot signal or trace us.
-            os.seteuid(os.fstat(out_file).st_uid)
+            os.seteuid(os.fstat(streams[0].file).st_uid)
 
-        streams = [_Stream(program.out, out_pipe, out_file), _Stream(program.err, err_pipe, err_file)]
+        _take_redirections(streams, from_task)
         code = _relay(streams, sandbox, program.output_capacity_bytes, finish)
     finally:
         os._exit(code)
@@ -168,18 +184,25 @@ class OutputRelays:
     @contextlib.contextmanager
     def start(self, container: Container, program: Program) -> Iterator[int]:
         """Start a relay, and yield the socket for `spawn`. Raises SpawnError."""
-        with contextlib.ExitStack() as stack:
-            with step("start the relay of the task's output"):
-                to_relay, from_task = map(stack.enter_context, socket.socketpair())
-                mask = signal.pthread_sigmask(signal.SIG_BLOCK, [_FINISH])
-                stack.callback(signal.pthread_sigmask, signal.SIG_SETMASK, mask)
+        with step(_STARTING):
+            to_relay, from_task = socket.socketpair()
+        with to_relay, from_task:
+            self.take_over(container, program, from_task)
+            yield to_relay.fileno()
+
+    def take_over(self, container: Container, program: Program, from_task: socket.socket) -> None:
+        """Start a relay for the pipes and files that arrive on a socket. Raises SpawnError."""
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, [_FINISH])
+        try:
+            with step(_STARTING):
                 pid = os.fork()
             if pid == 0:
                 _become_relay(program, from_task)
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
-            self.containers[pid] = container
-            self._pids[container] = pid
-            yield to_relay.fileno()
+        self.containers[pid] = container
+        self._pids[container] = pid
 
     def finish(self, container: Container) -> bool:
         """Have the relay of a container without processes empty its pipes. Returns whether nothing is left to await."""

@@ -1,6 +1,14 @@
 """The fixed names of a task's working directory. Standard library only: the launcher imports this."""
 
+from typing import Any
+
 WORK = "mesos-workdir"
-"""The subfolder of the sandbox in which a task with a workdir runs (pipeline/working_directory.py)."""
+"""The subfolder of the sandbox in which a task with a workdir runs, or a link to the subfolder with the workdir's own
+name (pipeline/working_directory.py)."""
 FIXED_PATH = "/run/mesos-sandbox"
-"""The path of the sandbox of a task that has a checkpoint and no image. On the host it is an empty directory."""
+"""The path of the sandbox that is the same in every attempt, without an image. On the host it is an empty directory."""
+
+
+def has_fixed_path(confine: dict[str, Any]) -> bool:
+    """Whether a confinement without an image mounts the sandbox at FIXED_PATH."""
+    return any(volume["target"] == FIXED_PATH for volume in confine.get("volumes", ()))

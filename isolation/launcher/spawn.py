@@ -267,10 +267,12 @@ def _open_output(program: Program, name: str) -> int:
         raise SpawnError("sandbox", f"cannot create {place}: {error_text(error)}") from None
 
 
-def _pipe_output(to_relay: int) -> None:
-    """Replace standard output and error by pipes. The relay gets the sandbox, and each pipe with its file."""
-    with step("connect the task's output to its relay"), socket.socket(fileno=to_relay) as relay:
-        descriptors = [os.open(".", os.O_RDONLY)]
+def _pipe_output(to_relay: int) -> _Redirect:
+    """Replace standard output and error by pipes. The relay gets each pipe with its file. Returns the
+    function that gives the relay another file for a stream. It begins to copy when the exec closes its socket."""
+    with step("connect the task's output to its relay"):
+        relay = socket.socket(fileno=to_relay)
+        descriptors = []
         for stream in (1, 2):
             reader, writer = os.pipe()
             os.set_blocking(reader, False)
@@ -282,6 +284,7 @@ def _pipe_output(to_relay: int) -> None:
         socket.send_fds(relay, [b"f"], descriptors)
         for descriptor in descriptors:
             os.close(descriptor)
+    return lambda file, stream: socket.send_fds(relay, [bytes([stream])], [file])
 
 
 def enter_cgroup(path: str, pid: int = 0) -> None:
@@ -344,14 +347,14 @@ def _limit(program: Program) -> None:
         raise SpawnError("spawn", f"cannot set the resource limits {raised}: {error_text(error)}") from None
 
 
-def _execute_shortcut(shortcut: Shortcut | None, lease: int) -> None:
+def _execute_shortcut(shortcut: Shortcut | None, lease: int, redirect_stream: _Redirect) -> None:
     """Execute the shortcut. Returns only if the task's own command must run, which meets the same error and
     reports it.
     """
     if shortcut is not None:
         from mesos_actor.isolation.launcher.shortcut import prepare
 
-        with contextlib.suppress(OSError, ValueError), prepare(shortcut, lease) as env:
+        with contextlib.suppress(OSError, ValueError), prepare(shortcut, lease, redirect_stream) as env:
             os.execve(shortcut.argv[0], shortcut.argv, env)
 
 
@@ -432,15 +435,15 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
         os.dup2(_open_output(program, program.err), 2)
         os.seteuid(own)
         confine = _give_streams_to_user(program.confine, identity) if program.confine else {}
-        if to_relay >= 0:
-            _pipe_output(to_relay)
-            if confine:  # a waiter that blocked on the relay's pipe would forward no signals
-                confine = confine | {"output_pipes": False}
+        redirect_relay = _pipe_output(to_relay) if to_relay >= 0 else None
+        if redirect_relay and confine:  # a waiter that blocked on the relay's pipe would forward no signals
+            confine = confine | {"output_pipes": False}
         _limit(program)  # after opening the streams (nofile may be low), but while root may still raise limits
         if identity is not None and not program.confine:
             os.setresuid(identity[0], identity[0], identity[0])
         sandbox = program.env.get("MESOS_SANDBOX", "")
         redirect_stream = _confinement()(confine, finish_entering, sandbox=sandbox) if confine else os.dup2
+        redirect_stream = redirect_relay or redirect_stream
         if program.chdir:
             change_directory(program.chdir)
         _check_links(program)
@@ -451,7 +454,7 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
             redirect(program.output_files, program.env, redirect_stream, program.lease)
         os.umask(program.umask)
         bind_to_processors(program.processors)
-        _execute_shortcut(program.shortcut, program.lease)
+        _execute_shortcut(program.shortcut, program.lease, redirect_stream)
         check_lease_for(file, program.lease)
         _execute_wrapper(program, file)
         try:

@@ -365,6 +365,11 @@ class Watcher:
         if self.reused.helpers:
             served = self.reused.on_reaped(pid)
             self.on_answers()  # a runner has sent them before we could inherit its command
+            for (container, program), escrow in self.reused.orphaned_pipes():
+                try:
+                    self._output_relays.take_over(container, program, escrow)
+                except SpawnError as error:
+                    self._say(f"{container.id}: {error}")
             self.reused.drop_ended()
             if served is not None and not (served.pid or served.main_gone or served.ended):
                 return served  # its command may have run, so it must not be started again

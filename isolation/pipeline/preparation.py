@@ -52,7 +52,11 @@ from mesos_actor.isolation.pipeline.records import ExecContexts
 from mesos_actor.isolation.pipeline.stubs import Stubs
 from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, STUBS, missing_locales, raised_limits
 from mesos_actor.isolation.pipeline.volumes import link_volumes, make_group_volumes, prepare_checkpoint
-from mesos_actor.isolation.pipeline.working_directory import has_own_directory, with_working_directory
+from mesos_actor.isolation.pipeline.working_directory import (
+    has_own_directory,
+    remove_earlier_copy,
+    with_working_directory,
+)
 from mesos_actor.isolation.privacy.plan import with_privacy
 from mesos_actor.protocol.environment import HOME_QUOTA_BYTES
 from mesos_actor.protocol.errors import InvalidInput
@@ -304,6 +308,7 @@ class Preparation:
             sources = self._sources.of(launch)._replace(is_of_a_team=launch.is_of_a_team, outlet=outlet)
             if has_own_directory(launch):  # its inputs are noted once they are in their places
                 sources = sources._replace(note_inputs=lambda *_: None)
+                remove_earlier_copy(sandbox.path)
             fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)
 
     def program(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Program:
@@ -354,8 +359,9 @@ class Preparation:
         else:
             limits |= own_limits
 
-        # A typed command gets pipes as under `run`, because `>/dev/stderr` would empty a file.
-        output_capacity_bytes = capacity_bytes(command.output) or (UNLIMITED_BYTES if shell else 0)
+        # A command gets pipes, because `>/dev/stderr` would empty a file. An executor has files, as under Mesos.
+        needs_relay = not (launch.executor or confine.get("output_pipes"))
+        output_capacity_bytes = capacity_bytes(command.output) or (UNLIMITED_BYTES if needs_relay else 0)
 
         return Program(
             argv=argv,

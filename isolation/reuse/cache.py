@@ -64,6 +64,8 @@ class _Slot:
         self.runner = 0
         self.keeper = 0
         self.task: Task | None = None
+        #: The socket in which the runner leaves its task's pipes (output_pipes.py).
+        self.escrow: socket.socket | None = None
         self.is_overdue = False
         self.expires_s = time.monotonic() + MAX_AGE_S
         self.due_s = time.monotonic() + SHORT_S
@@ -168,7 +170,7 @@ class ContainerCache:
             return
 
         for slot in [self._slots[descriptor] for descriptor, _ in self._poll.poll(0, len(self._slots))]:
-            while answer := _read(slot.link):
+            while answer := _read(slot):
                 task = slot.task
                 if answer[0] == EXITED and slot.may_go_on():
                     slot.release()
@@ -209,6 +211,14 @@ class ContainerCache:
         slot.task.container.runner = 0
         return slot.task.container
 
+    def orphaned_pipes(self) -> Iterator[tuple[Task, socket.socket]]:
+        """Yield each task whose runner has died with its pipes, and the escrow. Read the last `answers` first."""
+        for slot in self._slots.values():
+            if not slot.runner and slot.task and slot.escrow:
+                with contextlib.suppress(BlockingIOError):  # the runner has left the pipes to a child
+                    if slot.escrow.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
+                        yield slot.task, slot.escrow
+
     def drop_ended(self) -> None:
         """Forget the containers without a runner. Read their last `answers` first."""
         for slot in [slot for slot in self._slots.values() if not slot.runner]:
@@ -238,20 +248,25 @@ class ContainerCache:
         del self._slots[slot.link.fileno()]
         self._poll.unregister(slot.link)
         slot.link.close()
+        if slot.escrow:
+            slot.escrow.close()
         for pid in (slot.keeper, slot.runner):
             if pid:
                 os.kill(pid, signal.SIGKILL)
 
 
-def _read(link: socket.socket) -> list[Any]:
+def _read(slot: _Slot) -> list[Any]:
     """Return the next message; empty if there is none."""
-    if link.fileno() < 0:
+    if slot.link.fileno() < 0:
         return []
 
     try:
-        data = link.recv(_ANSWER_BYTES)
+        data, descriptors, _, _ = socket.recv_fds(slot.link, _ANSWER_BYTES, 0 if slot.escrow else 1)
     except BlockingIOError:
         return []
     except ConnectionResetError:  # a request was never read. This is raised once, ahead of the last messages
-        return _read(link)
+        return _read(slot)
+
+    if descriptors:
+        slot.escrow = socket.socket(fileno=descriptors[0])
     return list(unpack(data)) if data else []

@@ -18,7 +18,7 @@ from typing import NoReturn
 from mesos_actor.isolation.confinement import wait_loops
 from mesos_actor.isolation.confinement.namespaces import PidNamespace
 from mesos_actor.isolation.launcher.program import Program
-from mesos_actor.isolation.reuse.output_pipes import OutputPipes
+from mesos_actor.isolation.reuse.output_pipes import RunnerPipes
 
 
 class Init(PidNamespace):
@@ -26,7 +26,7 @@ class Init(PidNamespace):
     it in the process that becomes the waiter.
     """
 
-    def __init__(self, pipes: OutputPipes) -> None:
+    def __init__(self, pipes: RunnerPipes) -> None:
         super().__init__(stop_signal=0)
         self.waiter_pid = os.getpid()
         self._pipes = pipes
@@ -40,11 +40,9 @@ class Init(PidNamespace):
         return wait_loops.KNOWN_TO_INIT
 
     def prepare(self, program: Program) -> None:
-        """Give this process the pipes that the command must inherit. Raises OSError."""
+        """Make ready for the command of `program`."""
         self._sandbox = program.env.get("MESOS_SANDBOX", "")
         self._receive_signals()  # they were meant for an earlier task
-        if program.confine.get("output_pipes") and not self._pipes.are_in_use:
-            self._pipes.insert()
 
     def await_child(self, command: int) -> None:
         """Copy output, and pass the waiter's signals on to `command` unless that is 0, until a child can be waited

@@ -24,7 +24,7 @@ from mesos_actor.isolation.portable_calls import spawn_in_session
 from mesos_actor.isolation.reuse import shared_view
 from mesos_actor.isolation.reuse.forking import end_with_parent, refusing
 from mesos_actor.isolation.reuse.init import Init
-from mesos_actor.isolation.reuse.output_pipes import OutputPipes
+from mesos_actor.isolation.reuse.output_pipes import RunnerPipes
 from mesos_actor.isolation.reuse.terms import (
     EXITED,
     MAX_REQUEST_BYTES,
@@ -43,16 +43,17 @@ _WITHOUT_REAPING = os.WEXITED | os.WNOWAIT
 def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.socket) -> None:
     """Make the container of `first`, and run the keeper's requests until one leaves a trace."""
     with refusing(launcher):
-        pipes = OutputPipes()
+        pipes = RunnerPipes()
         init = Init(pipes) if has_pid_namespace(first) else None
         _confine(first, parked, init)
-        close_all_but(launcher.fileno(), keeper.fileno(), pipes.exits, *([init.descriptor] if init else ()))
+        close_all_but(launcher.fileno(), keeper.fileno(), *pipes.descriptors, *([init.descriptor] if init else ()))
         keeper.send(b".")
         _, message_queues = _receive(keeper)
         traces = Traces(first.confine, message_queues)
 
     pid = 0
     while True:
+        is_first = not pid
         with refusing(launcher):
             request, streams = _receive(keeper)
             if pid:
@@ -63,7 +64,7 @@ def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.s
 
         if init is not None:
             _follow_as_init(pid, program, init, pipes, traces, launcher, keeper)
-        elif not _follow(pid, program, pipes, traces, launcher, keeper):
+        elif not _follow(pid, program, pipes, traces, launcher, keeper, is_first=is_first):
             return
         if has_mount_namespace(first):
             with refusing(launcher):  # the next request may be on its way
@@ -71,20 +72,27 @@ def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.s
 
 
 def _follow(
-    pid: int, program: Program, pipes: OutputPipes, traces: Traces, launcher: socket.socket, keeper: socket.socket
+    pid: int,
+    program: Program,
+    pipes: RunnerPipes,
+    traces: Traces,
+    launcher: socket.socket,
+    keeper: socket.socket,
+    *,
+    is_first: bool,
 ) -> bool:
     """Report a command's start and its exit. Returns False instead of the latter if the container must end."""
     parent = os.getppid()
     if pipes.are_in_use:  # the task must outlive the launcher, and cannot write without us
         linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, 0)
     with contextlib.suppress(ConnectionError):  # the next launcher adopts the task
-        launcher.send(pack([STARTED, pid]))
+        socket.send_fds(launcher, [pack([STARTED, pid])], [pipes.escrow.fileno()] if is_first else [])
     _release_sandbox()
     is_outside_cgroup = not program.cgroup or _ask_for_release(keeper)
 
     result = _await_exit(pid, pipes.await_child if pipes.are_in_use else None)
     if not is_outside_cgroup or traces.exist():
-        pipes.leave_to_child()
+        pipes.leave_to_child(program.cwd)
         return False
 
     loss = ""
@@ -99,7 +107,7 @@ def _follow_as_init(
     pid: int,
     program: Program,
     init: Init,
-    pipes: OutputPipes,
+    pipes: RunnerPipes,
     traces: Traces,
     launcher: socket.socket,
     keeper: socket.socket,
@@ -154,7 +162,7 @@ def _limits_of(program: Program) -> Iterator[None]:
         yield
 
 
-def _start_on_processors(program: Program, streams: list[int], init: Init | None, pipes: OutputPipes) -> int:
+def _start_on_processors(program: Program, streams: list[int], init: Init | None, pipes: RunnerPipes) -> int:
     """Start the command with its CPU affinity. posix_spawn cannot set an affinity, so the command inherits one that the
     runner has for a moment.
     """
@@ -169,13 +177,11 @@ def _start_on_processors(program: Program, streams: list[int], init: Init | None
         spawn.bind_to_processors(own)
 
 
-def _start(program: Program, streams: list[int], init: Init | None, pipes: OutputPipes) -> int:
+def _start(program: Program, streams: list[int], init: Init | None, pipes: RunnerPipes) -> int:
     os.umask(UMASK)  # the previous task may have had another
     for number, stream in zip((1, 2), streams, strict=True):
         os.dup2(stream, number)
         os.close(stream)
-    if program.output_capacity_bytes:
-        pipes.insert()
 
     if "cgroup" in program.confine.get("namespaces", ()):
         _enter_cgroup_namespace(program.confine.get("effective", 0))
@@ -186,11 +192,15 @@ def _start(program: Program, streams: list[int], init: Init | None, pipes: Outpu
 
     if program.shortcut is not None:
         with shortcut.prepare(program.shortcut, program.lease) as env:
+            if program.output_capacity_bytes:
+                pipes.insert()
             return spawn_in_session(program.shortcut.argv[0], program.shortcut.argv, env, [])
 
     file = spawn.resolve(program.argv[0], program.env.get("PATH") or spawn.DEFAULT_PATH)
     redirect(program.output_files, program.env, lease=program.lease)
     spawn.check_lease_for(file, program.lease)
+    if program.output_capacity_bytes or program.confine.get("output_pipes"):
+        pipes.insert()
     if init is not None:
         init.prepare(program)
     os.umask(program.umask)

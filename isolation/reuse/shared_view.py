@@ -34,6 +34,8 @@ def enter(first: Program, parked: str, init: Init | None) -> None:
     if "overlay" in fields:
         _use_own_layer(fields, parked)
         _omit_volumes(fields)
+    elif "volumes" in fields:
+        fields["volumes"] = shared_volumes(fields)
     if "cgroup" in fields.get("namespaces", ()):
         _omit_cgroup(fields)
     entry.enter(fields, pid_namespace=init)
@@ -79,12 +81,11 @@ def _omit_volumes(fields: dict[str, Any]) -> None:
     parents = [os.path.dirname(volume["target"]) for volume in fields.pop("volumes")]
     fields["directories"] = [*fields.get("directories", ()), *parents]
     fields["read_only"] = False  # until the keeper has made the mount points
-    fields["output_pipes"] = False  # each task gets them from `Init.prepare`
+    fields["output_pipes"] = False  # each task gets them from the runner
 
 
 def _omit_cgroup(fields: dict[str, Any]) -> None:
     fields["namespaces"] = [kind for kind in fields["namespaces"] if kind != "cgroup"]
     fields["retained"] = UNSHARE_CAPABILITY
     if "overlay" not in fields:  # the host's cgroups must not show between two tasks either
-        fields["volumes"] = shared_volumes(fields)
         fields["masked"] = [CGROUP_MOUNT, *fields.get("masked", ())]

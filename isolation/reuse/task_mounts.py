@@ -16,6 +16,7 @@ from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNS, MOUNT_ATTR_N
 from mesos_actor.isolation.inside import ROOT_LINKS, open_inside
 from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT
 from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH, has_fixed_path
 from mesos_actor.isolation.privacy import hiding
 from mesos_actor.isolation.reuse.terms import own_paths
 from mesos_actor.isolation.spawn_errors import SpawnError
@@ -43,15 +44,15 @@ class TaskMounts:
 
     def attach(self, program: Program) -> None:
         """Mount the directories of `program`."""
-        if program.cgroup:
-            cgroup = _clone(program.cgroup_directory, _OF_CGROUP)
+        if own_volumes := _take_own_volumes(program):
             linux_calls.setns(self._container, CLONE_NEWNS)
-            self._attach_cgroup(cgroup)
+            self._attach_own_volumes(own_volumes)
             linux_calls.setns(self._host, CLONE_NEWNS)
 
-    def _attach_cgroup(self, mount: int) -> None:
-        linux_calls.attach_mount(mount, os.open(CGROUP_MOUNT, _DIRECTORY))
-        self._attached.append(mount)
+    def _attach_own_volumes(self, mounts_by_target: dict[str, int]) -> None:
+        for target, mount in mounts_by_target.items():
+            linux_calls.attach_mount(mount, os.open(target, _DIRECTORY))
+            self._attached.append(mount)
 
     def take_back(self) -> bool:
         """Take what the container needs from a task that has ended. Returns False if that task has changed it."""
@@ -104,13 +105,12 @@ class PrivateMounts(TaskMounts):
             hiding.open_hidden(path, device, inode)
         paths = own_paths(program)
         self._attached = list(map(_clone, paths, self._attributes))
-        cgroup = _clone(program.cgroup_directory, _OF_CGROUP) if program.cgroup else None
+        own_volumes = _take_own_volumes(program)
 
         linux_calls.setns(self._container, CLONE_NEWNS)
         for point, path, mount in zip(self._points, paths, self._attached, strict=True):
             point.attach(path, mount)
-        if cgroup is not None:
-            self._attach_cgroup(cgroup)
+        self._attach_own_volumes(own_volumes)
         if "own_temporary" in program.confine:
             self._attached += hiding.replace_temporary(*program.confine["own_temporary"])
         linux_calls.setns(self._host, CLONE_NEWNS)
@@ -179,6 +179,16 @@ class ImageMounts(TaskMounts):
 
     def _read_times(self) -> list[int]:
         return [os.fstat(descriptor).st_ctime_ns for descriptor in self._watched]
+
+
+def _take_own_volumes(program: Program) -> dict[str, int]:
+    """Without an image: return the mounts of the volumes that `shared_volumes` leaves out, by their targets."""
+    taken = {}
+    if program.cgroup:
+        taken[CGROUP_MOUNT] = _clone(program.cgroup_directory, _OF_CGROUP)
+    if has_fixed_path(program.confine):
+        taken[FIXED_PATH] = _clone(program.cwd, MOUNT_ATTR_NODEV | linux_calls.MOUNT_ATTR_NOSUID)
+    return taken
 
 
 def _clone(path: str, attributes: int) -> int:

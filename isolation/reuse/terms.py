@@ -20,10 +20,13 @@ from mesos_actor.isolation.launcher.program import (
     encode_program,
     limit_number,
 )
+from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH, has_fixed_path
 from mesos_actor.isolation.launcher.wire import pack
 
 STARTED = "started"
-"""The kind of message that reports a command's start, with the pid of the task's main process."""
+"""The kind of message that reports a command's start, with the pid of the task's main process. The first one carries
+the escrow (output_pipes.py).
+"""
 EXITED = "exited"
 """The kind of message that reports a command's exit, with its exit code, the arguments of `Container.add_usage`, and
 why some output is lost, if any is.
@@ -86,7 +89,7 @@ def own_paths(program: Program) -> list[str]:
 
 def shared_volumes(confine: dict[str, Any]) -> list[dict[str, Any]]:
     """Without an image: the volumes that stay mounted for all tasks of a container."""
-    return [volume for volume in confine.get("volumes", ()) if volume["target"] != CGROUP_MOUNT]
+    return [volume for volume in confine.get("volumes", ()) if volume["target"] not in (CGROUP_MOUNT, FIXED_PATH)]
 
 
 def has_pid_namespace(program: Program) -> bool:
@@ -118,7 +121,7 @@ def key_of(program: Program) -> bytes:
         shared["overlay"] = [store, options["lowerdir"]]
         shared["volumes"] = [volume["target"] for volume in shared["volumes"]]
     else:
-        shared["volumes"] = shared_volumes(shared)
+        shared["volumes"] = [has_fixed_path(shared), *shared_volumes(shared)]
     return pack([program.reuse, program.user, bool(program.cgroup), shared])
 
 
@@ -136,7 +139,7 @@ def _is_supported(program: Program) -> bool:
     supported = _IN_IMAGE if "overlay" in confine else _ON_HOST
     if any(confine[name] for name in confine.keys() - supported):
         return False
-    if "overlay" not in confine and not all("version" in volume for volume in confine.get("volumes", ())):
+    if "overlay" not in confine and not all("version" in volume for volume in shared_volumes(confine)):
         return False  # a job's volume may have been replaced under the same path
     if "own_memory" in confine and "landlock" in confine:  # a task of root could leave files beside its secrets
         return False

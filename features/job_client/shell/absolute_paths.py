@@ -1,7 +1,8 @@
-"""Refuses a command that names a file of its workdir by the absolute path, as `train.py "$PWD/data"` does.
+"""Refuses the paths in a command that the copy of its workdir would give another meaning.
 
-The task has that file in its copy, under another path. Under the given path it would find nothing, or another checkout.
-A path of what the copy lacks is left alone: it may mean an ignored data set on storage that the hosts share.
+With `train.py "$PWD/data"`, the task has that file in its copy, under another path. Under the given path it would find
+nothing, or another checkout. An absolute path of what the copy lacks is left alone: it may mean an ignored data set on
+storage that the hosts share. With `train.py ../data`, the task would find nothing beside its copy.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
 from mesos_actor.features.jobs.specs.fields import tables_in
@@ -17,6 +19,8 @@ from mesos_actor.protocol.errors import InvalidInput
 
 _END = r"""\s'"<>|&;()`:,"""
 """The characters that may end a path inside a shell line, or in a list of paths."""
+_LEADS_UP = re.compile(rf"(?:^|[={_END}])(?:-[A-Za-z])?((?:\./)?\.\./[^{_END}]+)")
+_CHANGES_DIRECTORY = re.compile(r"\b(cd|pushd|chdir)\b").search
 
 
 def refuse_paths_into_workdirs(job: Mapping[str, Any], folders: Mapping[str, Folder]) -> None:
@@ -26,6 +30,7 @@ def refuse_paths_into_workdirs(job: Mapping[str, Any], folders: Mapping[str, Fol
         if workdir not in folders or table.get("container", {}).get("image"):  # an image has paths of its own
             continue
 
+        _refuse_paths_that_lead_out(table, folders[workdir])
         tops = sorted(spellings_of(workdir), key=len, reverse=True)
         pattern = re.compile(rf"(?:^|[={_END}])(?:-[A-Za-z])?({'|'.join(map(re.escape, tops))})(?![^/{_END}])")
         for key, text in _texts_of(table) if tops else ():
@@ -40,6 +45,28 @@ def refuse_paths_into_workdirs(job: Mapping[str, Any], folders: Mapping[str, Fol
                     )
 
 
+def _refuse_paths_that_lead_out(table: Mapping[str, Any], folder: Folder) -> None:
+    """A command may first enter a subfolder, as `make -C src DATA=../data` does. So a path counts only if it exists
+    outside the workdir, and nowhere in the copy."""
+    top = Path(table["workdir"]).resolve()
+    paths = {
+        _without_wildcards(path): key
+        for key, text in _texts_of(table)
+        if "../" in text and not _CHANGES_DIRECTORY(text)
+        for path in _LEADS_UP.findall(text)
+    }
+    for path, key in paths.items():
+        target = Path(os.path.normpath(top / table.get("cwd", "") / path))
+        if target.is_relative_to(top) or top.is_relative_to(target) or not os.path.exists(target):  # noqa: PTH110
+            continue
+        ending = "/" + os.path.normpath(path).replace("../", "")
+        if not any(f"/{name}".endswith(ending) for name in folder.names):
+            raise InvalidInput(
+                f"{key}: {path!r} is outside the workdir, so the task would not find it; to send it along, link to it "
+                f"from the workdir with `ln -sr`, or give its absolute path if the hosts share it"
+            )
+
+
 def variables_into(workdir: str, variables: Mapping[str, str]) -> list[str]:
     """Return the names of the variables that have the absolute path of something that is sent. Raises InvalidInput."""
     tops = spellings_of(workdir)
@@ -50,12 +77,18 @@ def variables_into(workdir: str, variables: Mapping[str, str]) -> list[str]:
     return sorted({name for name, rest in rests if _name_in_copy(rest, folder)})
 
 
-def spellings_of(workdir: str) -> set[str]:
-    """Return the workdir's absolute paths. The shell's `$PWD` may lead through a link."""
+def path_in_shell(workdir: str) -> str:
+    """Return what `$PWD` would be in the workdir. It may lead through a link."""
     real = os.path.realpath(workdir)
     by_shell = os.path.normpath(os.path.join(os.environ.get("PWD", ""), workdir))  # noqa: PTH118 - it joins texts
-    paths = {real, os.path.abspath(workdir), by_shell}  # noqa: PTH100 - a link keeps its name
-    return {path for path in paths if path.startswith("/") and path != "/" and os.path.realpath(path) == real}
+    return by_shell if by_shell.startswith("/") and os.path.realpath(by_shell) == real else real
+
+
+def spellings_of(workdir: str) -> set[str]:
+    """Return the workdir's absolute paths."""
+    real = os.path.realpath(workdir)
+    paths = {real, os.path.abspath(workdir), path_in_shell(workdir)}  # noqa: PTH100 - a link keeps its name
+    return {path for path in paths if path != "/" and os.path.realpath(path) == real}
 
 
 def _texts_of(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -69,9 +102,12 @@ def _name_in_copy(rest: str, folder: Folder) -> str:
     """Return the entry of the copy that a text begins with, or `.` for the top; empty if it names none."""
     word = re.split(f"[{_END}]", rest, maxsplit=1)[0]
     for path in (rest, word):  # a word of a command may have spaces
-        # Of a pattern, the directory before its first wildcard or placeholder is known.
-        fixed = re.sub(r"[^/]*[*?\[{$].*", "", path)
-        name = os.path.normpath(f"./{fixed}")
+        name = os.path.normpath(f"./{_without_wildcards(path)}")
         if name == "." or name in folder.names:
             return name
     return ""
+
+
+def _without_wildcards(path: str) -> str:
+    """Of a pattern, the directory before its first wildcard or placeholder is known."""
+    return re.sub(r"[^/]*[*?\[{$].*", "", path)

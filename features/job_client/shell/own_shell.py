@@ -58,11 +58,13 @@ def describe_shell(word: str, workdir: str, named: Collection[str], *, has_own_p
 
     shell = Shell(own_process.soft_limits())
     if workdir:
-        from mesos_actor.features.job_client.shell.absolute_paths import spellings_of, variables_into
+        from mesos_actor.features.job_client.shell.absolute_paths import path_in_shell, spellings_of, variables_into
 
         folders = sorted(path for path in spellings_of(workdir) if not _NOT_UTF8(path))
         unnamed = {name: value for name, value in variables.items() if name not in named}
-        shell = Shell(shell.limits, folders=folders, moved=variables_into(workdir, unnamed))
+        path = path_in_shell(workdir)
+        name = Path(path).name if path in folders else ""
+        shell = Shell(shell.limits, folders=folders, folder_name=name, moved=variables_into(workdir, unnamed))
     if not has_own_programs:
         shell = _with_programs(shell, word)
     variables = _with_locale(variables) | {"TZ": own_process.time_zone(), SHELL: msgspec.json.encode(shell).decode()}

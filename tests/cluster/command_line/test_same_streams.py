@@ -162,6 +162,33 @@ def test_opening_a_stream_by_its_name_erases_nothing(shared: Cluster, tmp_path: 
     assert list(files_in(tmp_path / "err").values()) == ["4\n5\n6\n"] * instances
 
 
+REOPENING_JOBS = {
+    "a job file": "submit_file job.toml",
+    "a typed command": "submit --stdout log --stderr log -- ./job",
+    "a new container": "submit --no-reuse --stdout log --stderr log -- ./job",
+    "sbatch": "sbatch --wait -o log job",
+    "sbatch beside our process": "sbatch --wait -o log --time 5 --signal USR1 job",
+    "a step": "sbatch --wait -o /dev/null --wrap 'srun -o log ./job'",
+    "a step with a file for each task": "sbatch --wait -o /dev/null --wrap 'srun -o log%t ./job; mv log0 log'",
+}
+
+
+@pytest.mark.parametrize("way", REOPENING_JOBS)
+def test_opening_a_stream_by_its_name_erases_no_file_of_the_users(shared: Cluster, tmp_path: Path, way: str) -> None:
+    (tmp_path / "job").write_text(f"#!/bin/sh\n{REOPENS}\n")
+    (tmp_path / "job").chmod(0o755)
+    task = f'name = "t"\nshell = "{REOPENS}"\nstdout = "log"\nstderr = "log"'
+    (tmp_path / "job.toml").write_text(f'name = "reopens"\n[[task]]\n{task}')
+    line = REOPENING_JOBS[way].replace("-- ./job", f"-- {tmp_path}/job")
+    script = f"""
+        submit_file() {{ mesos-actor wait "$(mesos-actor submit "$1")" >&2; }}
+        mesos-actor slurm install bin >/dev/null; PATH=$PWD/bin:$PATH
+        for n in 1 2 3; do rm -f log; {line} >/dev/null; echo $(cat log); done"""
+    ended = shell(shared, tmp_path, script)
+
+    assert ended.stdout == "1 2 3 4 5 6\n" * 3, ended
+
+
 @FRONT_ENDS
 def test_a_workdir_holds_only_the_users_files(shared: Cluster, tmp_path: Path, front_end: str) -> None:
     (tmp_path / "a").write_text("sent")

@@ -51,11 +51,21 @@ FOLDER = {
     "modes": Situation("on stat -c '%n %a' a b d", "touch a b; mkdir d; chmod 444 a; chmod 775 b; chmod 770 d"),
     "an empty folder": Situation("on sh -c 'echo 1 >out/x && cat out/x'", "mkdir out"),
     "a link that leads outside": Situation("on cat data/a", "mkdir ../data; echo 1 >../data/a; ln -s ../data data"),
+    "the folder's name": Situation(
+        """on sh -c 'basename "$PWD"; basename "$(pwd -P)"; cat project/a ../project/b'""",
+        "mkdir project; echo 1 >project/a; echo 2 >b",
+    ),
+    "the name of a link to the folder": Situation(
+        """cd ../link; on sh -c 'basename "$PWD"'""", "ln -s project ../link"
+    ),
+    "a path that leads up from a subfolder": Situation(
+        "on env -C src cat ../data", "mkdir src; echo in >data; echo out >../data"
+    ),
     "only the user's files": Situation("on ls -A", "touch a .b"),
 }
 
 STREAMS = {
-    "a stream by its name": Situation("on sh -c 'echo first; echo second >/dev/stdout; echo third'", ways=("run",)),
+    "a stream by its name": Situation("on sh -c 'echo first; echo second >/dev/stdout; echo third'"),
     "joined streams": Situation("on sh -c 'echo 1; echo 2 >&2; echo 3' 2>&1 | grep -x '[0-9]'", ways=("run",)),
     "a loop around it": Situation("""while read -r n; do on echo "$n"; done <list""", "seq 2 >list", ways=("submit",)),
 }

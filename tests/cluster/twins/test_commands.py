@@ -89,6 +89,22 @@ def test_only_an_unnamed_path_of_what_is_sent_leads_into_the_copy(shared, tmp_pa
     assert ended.stdout == f"{tmp_path}/project/ignored {tmp_path}/project/sent\n", ended.stderr
 
 
+@pytest.mark.parametrize("command", ["ls ../data", "sh -c 'cat ../data/*.csv'", "true --in=./../data/a.csv"])
+def test_a_path_that_leads_out_of_the_workdir_is_refused(shared, tmp_path, command):
+    ended = typed(shared, tmp_path, Situation(f"on {command}", "mkdir ../data; touch ../data/a.csv"), "run")
+
+    assert ended.returncode == 2
+    assert "is outside the workdir" in ended.stderr
+
+
+@pytest.mark.parametrize("name", ["stdout", "stderr.1", ".tmp", "volume-a", "mesos-workdir", "ä" * 100])
+def test_a_folder_cannot_take_the_name_of_one_of_our_files(shared, tmp_path, name):
+    line = f"""mkdir ../{name}; cd ../{name}; echo sent >a; on sh -c 'basename "$PWD"; cp a b'; cat b"""
+    ended = typed(shared, tmp_path, Situation(line, results=("b",)), "run")
+
+    assert ended.stdout == "mesos-workdir\nsent\n", ended.stderr
+
+
 def test_failures_destroy_no_good_result_and_what_they_replace_stays_at_home(shared, tmp_path):
     line = """
         on sh -c 'echo good >model'; for n in 1 2 3; do on sh -c "echo junk$n >model; exit 1"; done

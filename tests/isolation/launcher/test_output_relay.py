@@ -10,8 +10,8 @@ from collections.abc import Callable
 import psutil
 import pytest
 
-from mesos_actor.isolation.launcher.output_relay import READ_BYTES
 from mesos_actor.isolation.output.attached import AttachedReader, capacity_bytes
+from mesos_actor.isolation.output_pipes import PIPE_READ_BYTES
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerStarted, KillContainer, LaunchContainer
 from mesos_actor.protocol.messages.values import Command, OutputLimit
 from tests.cluster.real_cluster import is_alive
@@ -69,7 +69,7 @@ def test_the_exit_follows_the_last_byte(real: RealBench, make_launch: Launch, en
 
 @pytest.mark.parametrize("how", ["released", "moved", "removed"])
 def test_a_task_does_not_wait_for_space_that_nobody_makes(real: RealBench, make_launch: Launch, how: str) -> None:
-    task = FullTask(real, make_launch, f"head -c {100 * READ_BYTES} /dev/zero")
+    task = FullTask(real, make_launch, f"head -c {100 * PIPE_READ_BYTES} /dev/zero")
     task.go()
 
     if how == "released":

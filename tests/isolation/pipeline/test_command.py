@@ -95,7 +95,7 @@ def test_rlimits_are_passed_to_the_launcher() -> None:
     assert plain.confine == {}
     assert confined.confine == {"root": "/r", "rlimits": {"core": (0, 0)}}
     assert confined.limits == {}
-    assert program(Contribution()).sets_only({"argv", "env", "cwd"})
+    assert program(Contribution()).sets_only({"argv", "env", "cwd", "output_capacity_bytes"})
     with pytest.raises(IsolatorError, match="rlimits: there is no resource limit 'x'"):
         program(Contribution(), RLimit("x", 0, 0))
 

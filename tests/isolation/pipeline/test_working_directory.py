@@ -70,6 +70,19 @@ def test_a_task_may_start_in_a_folder_of_its_workdir(job: Job) -> None:
     assert job.run("cat a ../extra", **WORKDIR | {"cwd": "src"}) == "sentadded"
 
 
+def test_a_confined_task_has_one_path_in_new_and_reused_containers_and_only_its_own_files_there(job: Job) -> None:
+    script = "pwd -P; ls; touch left"
+    outputs = [job.run(script, fresh_container=is_new, **WORKDIR).split() for is_new in (True, False, False, False)]
+    runner = job.parent(**WORKDIR)
+
+    assert [names for _, *names in outputs] == [["extra", "src", "volume-1"]] * 4
+    assert job.parent(**WORKDIR) == runner
+    if job.who == "operator":  # the host's daemons can use its path
+        assert outputs[0][0].startswith(str(job.work_dir))
+    else:
+        assert {path for path, *_ in outputs} in ({"/run/mesos-sandbox/mesos-workdir"}, {"/mnt/mesos/sandbox"})
+
+
 @pytest.mark.parametrize("files", [{}, WORKDIR], ids=["plain", "workdir"])
 def test_a_link_and_a_stored_path_into_a_checkpoint_outlast_the_attempt(job: Job, files: dict[str, object]) -> None:
     directory_of(job.work_dir, FOLDER.directory).mkdir(mode=0o700, parents=True)

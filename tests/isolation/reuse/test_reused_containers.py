@@ -34,7 +34,6 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
 )
 from mesos_actor.protocol.messages.values import ContainerSpec, Uri
-from mesos_actor.protocol.passed_variables import Shell
 from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.benches import orphans_end_is_told, wait_for_end
 from tests.isolation.reuse.reuse_bench import BUSYBOX, Job, control_launcher
@@ -108,14 +107,8 @@ def test_processes_that_the_end_of_a_task_kills_are_named(job: Job, is_new: bool
     assert "were killed: writer;" in (job.sandbox(job.last.container_id) / ".warnings").read_text()
 
 
-@pytest.fixture
-def typed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mesos_actor.isolation.pipeline.preparation.shell_of", lambda _: Shell())
-
-
 @of("operator", "client", "team", "team-confined")
-@pytest.mark.usefixtures("typed")
-def test_a_typed_command_cannot_erase_its_output(job: Job) -> None:
+def test_a_command_cannot_erase_its_output(job: Job) -> None:
     script = "echo 1; echo 2 >/dev/stdout; head -c 300000 /dev/zero | tr '\\0' x"
     runner = job.warm_up()
 
@@ -125,8 +118,7 @@ def test_a_typed_command_cannot_erase_its_output(job: Job) -> None:
 
 
 @of("operator", "team")
-@pytest.mark.usefixtures("typed")
-def test_a_typed_command_writes_on_after_its_launchers_death(job: Job) -> None:
+def test_a_command_writes_on_after_its_launchers_death(job: Job) -> None:
     job.warm_up()
     name, pid = job.begin_waiting()
     launcher = job.launcher_pid()
@@ -140,8 +132,7 @@ def test_a_typed_command_writes_on_after_its_launchers_death(job: Job) -> None:
 
 
 @of("operator", "team")
-@pytest.mark.usefixtures("typed")
-def test_a_typed_commands_children_write_during_their_grace_period(job: Job) -> None:
+def test_a_commands_children_write_during_their_grace_period(job: Job) -> None:
     runner = job.warm_up()
     last_words = f"while [ -e /proc/{runner} ]; do sleep 0.01; done; echo late; exit"
     child = f"(trap '{last_words}' TERM; echo ready; while :; do sleep 0.01; done) &  :"
@@ -292,15 +283,16 @@ def test_a_task_outlives_its_runner(job: Job) -> None:
         job.let_time_pass()
         os.kill(pid, signal.SIGTERM)
         assert job.expect(ContainerExited, name).exit_status == 7
+        assert (job.sandbox(name) / "stdout").read_text() == "ready\nbye\n"
 
 
 @of("client", "team-image")
 def test_a_task_outlives_its_launcher(job: Job) -> None:
-    runner = job.warm_up()
+    job.warm_up()
     name, pid = job.begin_waiting()
     launcher = job.launcher_pid()
     os.kill(launcher, signal.SIGKILL)
-    wait_for_end(launcher if job.place else runner)
+    wait_for_end(launcher)
     job.run("true")
     os.kill(pid, signal.SIGTERM)
     assert job.expect(ContainerExited, name).exit_status == (7 if orphans_end_is_told() else None)

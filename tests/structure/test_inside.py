@@ -94,6 +94,8 @@ JOINS = {
     "allotment._of_cgroup": "the names of the files are constants",
     "sandbox._list_page": "the fixed name of a stream at the top of a sandbox, whose link is not followed",
     "pipeline/working_directory._follow_move": "the launcher resolves a volume's source by `open_inside`",
+    "pipeline/working_directory.with_working_directory": "one checked name, which only the task's own process enters",
+    "launcher/output_note.files_of": "one name without a slash, which its callers open without following a link",
     "launcher/leftovers.names_of": "the numbers of processes",
     "launcher/output_files._create": "the path is only text for the note; the file is opened by `open_inside`",
     "launcher/output_note.has_note": "fixed names at the top of a sandbox, whose links are not followed",

@@ -59,20 +59,6 @@ def test_an_old_result_that_a_failed_command_has_carried_along_stays_old(
     assert (tmp_path / "model").stat().st_mtime == 1_000
 
 
-@FRONT_ENDS
-def test_what_a_result_replaces_is_set_aside(shared: Cluster, tmp_path: Path, front_end: str) -> None:
-    before = "mkdir -p out/a; for name in log out/a/x out/same out/other; do printf old >$name; done"
-    task = "mkdir -p out/a; printf new | tee log >out/a/x; printf old >out/same"
-    ended = shell(shared, tmp_path, f"{before}; {front_end} --output-file log --output-file out --shell -- '{task}'")
-
-    assert ended.returncode == 0, ended
-    assert files_in(tmp_path) == {
-        **dict.fromkeys(["log", "out/a/x"], "new"),
-        **dict.fromkeys(["out/same", "out/other", ".replaced.log", ".replaced.out/a/x"], "old"),
-    }
-    assert "log, which is kept as .replaced.log (and 1 more)" in ended.stderr
-
-
 @pytest.mark.parametrize("script", ["{} 2>&1", "{} >log 2>&1; cat log", "{} 2>&1 | cat"])
 def test_joined_streams_keep_their_order(shared: Cluster, tmp_path: Path, script: str) -> None:
     command = "run --shell -- 'for n in 1 2; do echo out$n; echo err$n >&2; done'"

@@ -16,7 +16,6 @@ import stat
 from collections.abc import Callable, Collection
 from typing import Any, NoReturn, TypeVar
 
-from mesos_actor.isolation.host_paths.passwd import find_user
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.lease import LEASE
 from mesos_actor.isolation.launcher.limits import amount, get_limit, set_limit
@@ -91,6 +90,8 @@ def spawn(program: Program, stdin: int = -1, to_relay: int = -1) -> tuple[int, i
         from mesos_actor.isolation.launcher import output_files  # noqa: F401 - for the child, which cannot import once it is confined
     if program.wrapper:
         from mesos_actor.isolation.launcher import output_note  # noqa: F401 - likewise
+    if program.user:
+        from mesos_actor.isolation.host_paths import passwd  # noqa: F401 - once, and not in every child
 
     # The child reports errors through a close-on-exec pipe.
     pipe: list[int] = []
@@ -200,6 +201,8 @@ def identity_of(program: Program) -> tuple[int, int, str] | None:
 
 def _user(user: str) -> tuple[int, int, str]:
     """Numeric user and group, and the name, of a user given by name or number. Raises SpawnError."""
+    from mesos_actor.isolation.host_paths.passwd import find_user  # most launchers never need it
+
     entry = find_user(user)
     if entry is None:
         raise SpawnError("spawn", f"user: there is no user {user!r} on this host")

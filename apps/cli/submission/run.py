@@ -666,7 +666,8 @@ def _fetch_declared_files(batch: Foreground, cluster: Connection) -> None:
     if batch.interrupted:  # the hint on how to run the rest leaves these instances out
         _tell("fetching the files of the finished instances; Ctrl-C leaves at once")
     cluster = cluster._replace(failover_timeout_s=batch.failover_timeout_s)
-    if not cluster.call(lambda client: fetch_declared(client, batch.declared)):
+    patterns = [str(Path(pattern).absolute()) for _, pattern in batch.task_spec.output_patterns()]
+    if not cluster.call(lambda client: fetch_declared(client, batch.declared, patterns)):
         batch.output_lost = True
 
 

@@ -8,11 +8,12 @@ is listed and copied again.
 from __future__ import annotations
 
 import errno
+import functools
 import os
 import stat
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
@@ -32,6 +33,7 @@ from mesos_actor.features.job_client.shell.partial_copies import (
     tree_name,
     write_whole,
 )
+from mesos_actor.features.job_client.shell.set_aside import SetAside
 from mesos_actor.protocol.durations import rounded_up
 from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
 from mesos_actor.protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES
@@ -67,10 +69,16 @@ def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bo
 
 
 async def copy_out(
-    sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False, put_in_place: PutInPlace = os.replace
+    sandbox: SandboxClient,
+    source: str,
+    destination: str,
+    set_aside: SetAside,
+    is_exact: bool = False,
+    put_in_place: PutInPlace | None = None,
 ) -> Path:
     """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Return the path of the copy.
 
+    What is in the way, or is no part of the tree, goes to `set_aside`; `put_in_place` decides for the files instead.
     Within a tree, links, special files and what `name_error` refuses are skipped with a notice. Goes on where an
     interrupted copy has stopped. Raises MesosActorError; for an unreadable part or a gap in a log, only after the rest
     is copied.
@@ -81,11 +89,13 @@ async def copy_out(
         if is_parent and not is_exact:
             target /= Path(source).name
             check_name(target)
+        put_in_place = put_in_place or functools.partial(set_aside.put, target)
         if (whole := find_read_ahead(sandbox.container_id, source)) is not None:
             write_whole(target, whole, put_in_place)
         else:
             with activity(f"copying {source}") as shown:
-                await _Copy(sandbox, Progress(shown, source), put_in_place).run(source, target)
+                clear = functools.partial(set_aside.clear, target)
+                await _Copy(sandbox, Progress(shown, source), put_in_place, clear).run(source, target)
     except OSError as error:
         advice = "; make space, and repeat the command to go on" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
         raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}{advice}") from None
@@ -189,8 +199,15 @@ class _File:
 class _Copy:
     """One call of `copy_out`."""
 
-    def __init__(self, sandbox: SandboxClient, progress: Progress, put_in_place: PutInPlace) -> None:
+    def __init__(
+        self,
+        sandbox: SandboxClient,
+        progress: Progress,
+        put_in_place: PutInPlace,
+        clear: Callable[[Path, Mapping[str, int]], None],
+    ) -> None:
         self._sandbox = sandbox
+        self._clear = clear
         self._progress = progress
         self._put_in_place = put_in_place
         self._journal = Journal()
@@ -273,11 +290,14 @@ class _Copy:
     def _add_folder(self, source: str, target: Path, entries: Sequence[DirectoryEntry]) -> dict[str, Path]:
         """Create a folder, note its files, and return the targets of its folders by their paths."""
         target.mkdir(exist_ok=True)
-        folders = {}
-        names = {entry.name.casefold() for entry in entries}
         for entry in entries:
             if entry.name in ("", ".", "..") or "/" in entry.name or "\0" in entry.name:
                 raise MesosActorError(f"the agent lists {entry.name!r}, which is not a file name")
+        self._clear(target, {entry.name: entry.mode for entry in entries})
+
+        folders = {}
+        names = {entry.name.casefold() for entry in entries}
+        for entry in entries:
             path = os.path.normpath(f"{source or '.'}/{entry.name}")
             local = target / entry.name
             if problem := name_error(local, names):

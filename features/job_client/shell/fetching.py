@@ -1,19 +1,12 @@
-"""The one fetcher of `run` and `wait`, which puts a task's output files where its user has asked for them.
-
-A result never destroys a file. What it replaces is set aside, as `.replaced.model.pt`, or for the files of a folder
-`out` in `.replaced.out`. A file that has the result's content already is left alone, so that an old result, which a
-failed task has only carried along, does not look new to `make`.
-"""
+"""The one fetcher of `run` and `wait`, which puts a task's output files where its user has asked for them."""
 
 from __future__ import annotations
 
-import filecmp
 import os
-import shutil
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import count, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from unicodedata import normalize
@@ -21,8 +14,9 @@ from unicodedata import normalize
 from mesos_actor.features.job_client.shell.copying import copy_files, copy_out
 from mesos_actor.features.job_client.shell.kept_files import report_fetched
 from mesos_actor.features.job_client.shell.partial_copies import PutInPlace, check_name, marked_incomplete
+from mesos_actor.features.job_client.shell.set_aside import SetAside, first_of, is_same_file
 from mesos_actor.features.jobs.batch.attempts import may_have_written
-from mesos_actor.features.jobs.batch.output_names import MAX_NAME_BYTES, REPLACED, earlier_name, file_name, locate
+from mesos_actor.features.jobs.batch.output_names import earlier_name, file_name, locate
 from mesos_actor.features.jobs.shell.tasks import read_hosts
 from mesos_actor.features.jobs.summary import instance_of
 from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
@@ -84,14 +78,14 @@ def declared_parts(
 
 
 class Fetcher:
-    """Copies parts to this machine, and remembers what its user must be told of that."""
+    """Copies parts to this machine, and remembers what its user must be told of that. `patterns` name all the job's
+    output files."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, patterns: Collection[str]) -> None:
         self._client = client
+        self.set_aside = SetAside(patterns)
         #: The agents that do not answer, so that each is waited for once.
         self._silent_agents: set[str] = set()
-        #: The path of a result -> a text that says where the files are that it has replaced.
-        self._replaced: dict[Path, str] = {}
         self._of_failed_tasks: set[str] = set()
         #: Why declared files of failed tasks are not here.
         self._not_left: list[str] = []
@@ -105,41 +99,17 @@ class Fetcher:
 
     def _replace(self, part: AttemptOutput, is_earlier_attempts: Callable[[], bool], new: Path, target: Path) -> None:
         path = Path(part.directory, part.name)
-        if target.is_file():
-            if filecmp.cmp(target, new, shallow=False):
-                new.unlink()
-                return
-            if target == path and is_earlier_attempts():
-                path.replace(path.with_name(earlier_name(path.name, part.receipt)))
-            else:
-                self._set_aside(target, path, may_overwrite=part.is_promised)
+        if is_same_file(target, new):
+            new.unlink()
+            return
+        if target == path and target.is_file() and is_earlier_attempts():
+            path.replace(path.with_name(earlier_name(path.name, part.receipt)))
+        elif target.is_file():
+            self.set_aside.move(path, target)
 
         if not part.is_promised:
             self._of_failed_tasks.add(str(path))
         _put_with_time(part, path, new, target)
-
-    def _set_aside(self, file: Path, result: Path, *, may_overwrite: bool) -> None:
-        """Move a file away, which is the path `result` or lies below it. A failure overwrites nothing that was set
-        aside before, which may be the last good result."""
-        # The name keeps its ending, so that a pattern such as `*.pt` in .gitignore still covers the file.
-        for number in count(1):
-            name = f"{REPLACED}{number}.{result.name}" if number > 1 else REPLACED + result.name
-            name = os.fsdecode(os.fsencode(name)[:MAX_NAME_BYTES])
-            kept = result.with_name(name) / file.relative_to(result)
-            if may_overwrite or not os.path.lexists(kept):
-                break
-
-        loss = " in place of an older file" if os.path.lexists(kept) else ""
-        if file == result:
-            file.replace(kept)
-            self._replaced[result] = f"{file}, which is kept as {name}{loss}"
-            return
-
-        _make_parent(kept, result.parent)
-        kept.unlink(missing_ok=True)
-        shutil.move(file, kept)  # the folder may be a mount point
-        if loss or result not in self._replaced:
-            self._replaced[result] = f"files in {result}, which are kept in {name}{loss and ' in place of older ones'}"
 
     async def copy(self, part: AttemptOutput, path: Path, within: Path, put_in_place: PutInPlace | None = None) -> None:
         """Copy a part to `path`, which must be below `within`. Without `put_in_place`, what is there is overwritten.
@@ -163,7 +133,9 @@ class Fetcher:
         if part.source and part.source not in STREAMS:
             try:
                 with marked_incomplete(path, part.origin):  # a declared file may be a folder
-                    await copy_out(sandbox, part.source, str(path), is_exact=True, put_in_place=put_in_place)
+                    await copy_out(
+                        sandbox, part.source, str(path), self.set_aside, is_exact=True, put_in_place=put_in_place
+                    )
             except NotFound as error:
                 if part.is_promised and not isinstance(error, ResultLost):
                     with suppress(MesosActorError):  # the first error is the one to report
@@ -185,8 +157,7 @@ class Fetcher:
 
     def report(self, subject: str) -> None:
         """Tell the user what the output of `subject` has replaced, and what failed tasks have left."""
-        if self._replaced:
-            tell(f"the output of {subject} has replaced {first_of(sorted(self._replaced.values()))}")
+        self.set_aside.report(f"the output of {subject}")
         if self._of_failed_tasks:
             tell(f"fetched from a task that has failed: {first_of(sorted(self._of_failed_tasks))}")
         if self._not_left:
@@ -201,10 +172,10 @@ def _put_with_time(part: AttemptOutput, path: Path, new: Path, target: Path) -> 
     new.replace(target)
 
 
-async def fetch_declared(client: Client, parts: list[AttemptOutput]) -> bool:
+async def fetch_declared(client: Client, parts: list[AttemptOutput], patterns: Collection[str]) -> bool:
     """Fetch the files of `run --output-file`. Returns False, after a note for each, if some are missing."""
     is_whole = True
-    fetcher = Fetcher(client)
+    fetcher = Fetcher(client, patterns)
     hosts = await read_hosts(client, {part.task["agent_id"] for part in parts})
     addresses = {row["agent_id"]: row["address"] for row in hosts if row["state"] != "gone"}
     for part in parts:
@@ -241,10 +212,6 @@ def may_overlap(targets: Collection[Path]) -> bool:
         normalize("NFD", f"{folders[target.parent].rstrip('/')}/{target.name}/").casefold() for target in targets
     )
     return any(later.startswith(earlier) for earlier, later in pairwise(names))
-
-
-def first_of(texts: Sequence[str]) -> str:
-    return texts[0] + (f" (and {len(texts) - 1} more)" if len(texts) > 1 else "")
 
 
 @contextmanager

@@ -310,7 +310,7 @@ class Job:
 
         Args:
             path: What to copy, relative to the sandbox.
-            directory: Each instance gets a folder of its name in here. Existing files are replaced.
+            directory: Each instance gets a folder of its name in here. What is in the way moves to `.replaced.NAME`.
             instance: Only this one: an index, or a name such as `"map.3"`.
 
         Returns:

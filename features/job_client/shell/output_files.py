@@ -16,7 +16,6 @@ fetched from the task (deliveries.py). Its name and its age prove nothing: anoth
 from __future__ import annotations
 
 import contextlib
-import filecmp
 import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -32,7 +31,6 @@ from mesos_actor.features.job_client.shell.fetching import (
     Fetcher,
     check_names,
     declared_parts,
-    first_of,
     may_overlap,
     writing,
 )
@@ -48,11 +46,13 @@ from mesos_actor.features.job_client.shell.output_plan import (
 from mesos_actor.features.job_client.shell.partial_copies import (
     incomplete_origin,
 )
+from mesos_actor.features.job_client.shell.set_aside import SetAside, first_of, is_same_file
 from mesos_actor.features.jobs.batch.attempts import may_have_written
 from mesos_actor.features.jobs.batch.order import PART_FINISHED
 from mesos_actor.features.jobs.batch.output_names import (
     name_values,
     output_files,
+    split_pattern,
 )
 from mesos_actor.features.jobs.batch.scheduler import with_changes
 from mesos_actor.features.jobs.batch.state import BatchState
@@ -195,10 +195,17 @@ class _BatchFiles:
         return own | {part.instance for part in self.forgotten}
 
     def path_of(self, part: AttemptOutput) -> Path:
-        directory = Path(part.directory)
-        if self.output_dir is not None:
-            directory = self.output_dir / directory.relative_to(os.path.commonpath(list(self.receipts)))
-        return directory / part.name
+        return self._local_directory(part.directory) / part.name
+
+    def _local_directory(self, directory: str) -> Path:
+        if self.output_dir is None:
+            return Path(directory)
+        return self.output_dir / Path(directory).relative_to(os.path.commonpath(list(self.receipts)))
+
+    def local_patterns(self) -> list[str]:
+        """Return the patterns of the paths that `path_of` gives."""
+        places = map(split_pattern, self.plan.patterns())
+        return [f"{str(self._local_directory(folder)).replace('%', '%%')}/{name}" for folder, name in places]
 
     def has_receipt(self, part: AttemptOutput) -> bool:
         """Whether the part was in its own directory at some time."""
@@ -318,7 +325,7 @@ class _BatchFetcher:
         self._outdated = outdated
         self._has_ended = is_over(files.batch)
         self._number = id_number(files.batch["framework_id"])
-        self._fetcher = Fetcher(client)
+        self._fetcher = Fetcher(client, files.local_patterns())
         self._problems: list[str] = []
         self._has_lost_results = False
         #: The directories that lack files, and in which this user may not have them written.
@@ -439,7 +446,7 @@ class _BatchFetcher:
         with writing(), TemporaryDirectory(prefix=".", dir=scratch_directory) as folder:
             fetched = Path(folder, "fetched")
             await self._fetcher.copy(part, fetched, Path(folder))
-            is_equal = _contains(path, fetched)
+            is_equal = _is_equal(path, path, fetched, self._fetcher.set_aside)
         if is_equal:
             self._files.deliveries.record(part.origin, path)
         return is_equal
@@ -472,11 +479,14 @@ def _incomplete_origin(path: Path) -> str:
         return incomplete_origin(path)
 
 
-def _contains(path: Path, fetched: Path) -> bool:
-    """Whether `path` is an equal file, or a directory with all that the directory `fetched` has."""
-    if fetched.is_dir():
-        return path.is_dir() and all(_contains(path / entry.name, entry) for entry in fetched.iterdir())
-    return path.is_file() and filecmp.cmp(path, fetched, shallow=False)
+def _is_equal(result: Path, path: Path, fetched: Path, set_aside: SetAside) -> bool:
+    """Whether fetching would leave `path` as it is, which is `result` or lies below it."""
+    if not fetched.is_dir():
+        return is_same_file(path, fetched)
+    modes = {entry.name: entry.lstat().st_mode for entry in fetched.iterdir()}
+    if not path.is_dir() or any(set_aside.find_strays(result, path, modes)):
+        return False
+    return all(_is_equal(result, path / name, fetched / name, set_aside) for name in modes)
 
 
 async def lost_instances(client: Client, attempts: Sequence[JobRow]) -> dict[str, set[int]]:

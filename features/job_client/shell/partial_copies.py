@@ -15,6 +15,7 @@ import hashlib
 import os
 import stat
 from collections.abc import Callable, Collection, Iterator
+from itertools import groupby, pairwise
 from pathlib import Path
 from typing import BinaryIO
 
@@ -28,6 +29,8 @@ PACK_IT = "to get it all the same, let the task pack it with tar"
 """The advice for a file from the cluster whose name is refused."""
 PutInPlace = Callable[[Path, Path], object]
 """A function that gives a complete copy its name, like `os.replace`. Raises OSError."""
+_ZEROS = bytes(4096)
+"""The smallest hole: one block of the usual file systems."""
 _BESIDE_HEAD = ("refs", "commondir")
 _FLAGS = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
 
@@ -259,7 +262,22 @@ class PartialFile:
         self._is_resumable = is_resumable and self._journal.is_open
 
     def write(self, data: bytes) -> None:
-        """Append all of `data`."""
+        """Append all of `data`. Blocks of zeros become holes, so that a sparse file takes no more space than it did."""
+        if _ZEROS not in data:
+            self._append(data)
+            return
+
+        first_end = -self.size_bytes % len(_ZEROS)
+        ends = (0, *range(first_end, len(data), len(_ZEROS)), len(data))
+        blocks = (data[start:end] for start, end in pairwise(ends) if start < end)
+        for is_hole, run in groupby(blocks, lambda block: block == _ZEROS[: len(block)]):
+            if is_hole:
+                self.size_bytes += sum(map(len, run))
+                self._file.truncate(self.size_bytes)
+            else:
+                self._append(b"".join(run))
+
+    def _append(self, data: bytes) -> None:
         self.size_bytes += len(data)
         while data:
             data = data[self._file.write(data) :]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,8 +12,10 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.job_client.shell.copying import Progress, copy_out
+from mesos_actor.features.job_client.shell import copying
+from mesos_actor.features.job_client.shell.copying import Progress
 from mesos_actor.features.job_client.shell.partial_copies import PartialFile
+from mesos_actor.features.job_client.shell.set_aside import SetAside
 from mesos_actor.isolation import sandbox as sandbox_listing
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
@@ -22,6 +25,10 @@ from mesos_actor.protocol.messages.containers import FileData, FileList, ListFil
 from mesos_actor.runtime import agent_client as sandbox_client
 from mesos_actor.runtime.agent_client import SandboxClient
 from mesos_actor.runtime.progress import Activity
+
+
+async def copy_out(sandbox: SandboxClient, source: str, destination: str) -> Path:
+    return await copying.copy_out(sandbox, source, destination, SetAside())
 
 
 @pytest.fixture
@@ -93,8 +100,8 @@ def test_two_copies_do_not_add_up_to_a_repository(
 
     asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
 
-    assert (out / first).exists()
-    assert not (out / second).exists()
+    assert (out / second).exists()
+    assert not (out / first).exists()
 
 
 def test_a_copy_does_not_follow_a_local_link(sandbox: SandboxClient, tmp_path: Path) -> None:
@@ -381,3 +388,81 @@ def test_a_longer_file_with_the_same_header_is_not_taken_for_a_log(
 
     reads: list[ReadFile] = watch_reads(sandbox, rewrite)
     assert contents(asyncio.run(copy_out(sandbox, "models", str(tmp_path)))) == contents(models)
+
+
+def files_below(folder: Path) -> dict[str, str]:
+    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+
+
+def write_files(folder: Path, files: dict[str, str]) -> Path:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    return folder
+
+
+RESULT = {"out/a": "a", "out/b": "b", "out/deep/c": "deep/c"}
+
+
+@pytest.mark.parametrize("name", ["a", "a/now-a-file", "deep", "deep/c", "deep/more", "gone/x", ".hidden", "up"])
+def test_a_folder_holds_only_the_result_and_nothing_is_destroyed(
+    sandbox: SandboxClient, tmp_path: Path, name: str
+) -> None:
+    here = write_files(tmp_path / "here", {"out/b": "b", "out/.gitkeep": "", "beside": "mine"})
+    for text in ("first", "second"):
+        shutil.rmtree(here / "out/deep", ignore_errors=True)
+        (here / "out/a").unlink(missing_ok=True)
+        write_files(here / "out", {name: text})
+        asyncio.run(copy_out(sandbox, "out", str(here)))
+
+    kept = {f".replaced.out/{name}": "first", f".replaced.2.out/{name}": "second"}
+    assert files_below(here) == RESULT | kept | {"out/.gitkeep": "", "beside": "mine"}
+
+
+def test_a_stray_link_is_set_aside_and_not_followed(sandbox: SandboxClient, tmp_path: Path) -> None:
+    data = write_files(tmp_path / "data", {"x": "mine"})
+    (tmp_path / "out").mkdir()
+    (tmp_path / "out/data").symlink_to(data)
+    asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
+
+    assert (tmp_path / ".replaced.out/data").readlink() == data
+    assert files_below(data) == {"x": "mine"}
+
+
+def test_the_jobs_other_output_stays_in_a_folder(sandbox: SandboxClient, tmp_path: Path) -> None:
+    own = {"out/3.log": "own", "out/logs/3/err": "own"}
+    here = write_files(tmp_path / "here", own | {"out/logs/old": "old", "out/deep/3.log": "old"})
+    set_aside = SetAside([f"{here}/{name}" for name in ("out", "out/%a.log", "out/logs/%a/err")])
+    asyncio.run(copying.copy_out(sandbox, "out", str(here), set_aside))
+
+    assert files_below(here) == RESULT | own | {".replaced.out/logs/old": "old", ".replaced.out/deep/3.log": "old"}
+
+
+@pytest.mark.parametrize("place", ["working directory", "home", "sticky"])
+def test_a_place_to_work_in_is_not_emptied(
+    sandbox: SandboxClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
+) -> None:
+    here = write_files(tmp_path / "here", {"a": "old", "deep/old": "old", "src/mine": "mine"})
+    if place == "working directory":
+        monkeypatch.chdir(here / "src")
+    elif place == "home":
+        monkeypatch.setenv("HOME", str(here))
+    else:
+        here.chmod(0o1777)
+    asyncio.run(copying.copy_out(sandbox, "out", str(here), SetAside(), is_exact=True))
+
+    result = {name.removeprefix("out/"): text for name, text in RESULT.items()}
+    assert files_below(here) == result | {".replaced.a": "old", ".replaced.deep/old": "old", "src/mine": "mine"}
+
+
+@pytest.mark.parametrize("end", [b"", b"end"])
+def test_a_sparse_file_keeps_its_holes(
+    sandbox: SandboxClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: bytes
+) -> None:
+    monkeypatch.setattr(sandbox_client, "PIECE_BYTES", 1 << 20)
+    content = b"start" + bytes(1_000_001) + b"middle" + bytes(3_000_000) + end
+    (tmp_path / "sandbox/disk").write_bytes(content)
+    copy = asyncio.run(copy_out(sandbox, "disk", str(tmp_path)))
+
+    assert copy.read_bytes() == content
+    assert copy.stat().st_blocks * 512 < 200_000

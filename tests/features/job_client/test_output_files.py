@@ -121,7 +121,9 @@ def test_what_is_missing_is_told_and_fetched_next_time(cluster: Cluster, caplog:
 def test_a_result_is_fetched_although_a_new_leader_has_not_heard_of_its_tasks_end(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, state: str
 ) -> None:
-    async def copy_out(sandbox: Any, _source: str, target: str, *, is_exact: bool, put_in_place: Any) -> None:
+    async def copy_out(
+        sandbox: Any, _source: str, target: str, _set_aside: Any, *, is_exact: bool, put_in_place: Any
+    ) -> None:
         Path(target).write_text(sandbox.task_id)
 
     async def read_successes(*_arguments: object) -> set[str]:
@@ -365,7 +367,7 @@ class Folder:
         if self.is_lost:
             raise ResultLost("its host has left")
 
-    async def copy(self, _sandbox: object, _source: str, destination: str, is_exact: bool, put_in_place: Any) -> None:
+    async def copy(self, _sandbox: object, _source: str, destination: str, *_others: Any, **_keys: Any) -> None:
         await self.check_kept()
         Path(destination).mkdir(exist_ok=True)
         Path(destination, "first").touch()

@@ -349,8 +349,15 @@ class _BatchFetcher:
             return True
         self._tell_of_missing()
         if not self._problems and files.output_dir is None:
-            await self._remove_markers()
-        return not (self._problems or self._undelivered)
+            self._remove_markers()
+        if self._problems or self._undelivered:
+            return False
+
+        # Where `wait` may not write, it has compared the files of the finished tasks only.
+        has_all = files.output_dir is not None or None not in files.receipts.values()
+        tasks = [part.task for part in (*files.parts, *files.outdated)]
+        await report_fetched(self._client, (task for task in tasks if has_all or task["state"] == TaskState.FINISHED))
+        return True
 
     async def _fetch_target(self, parts: list[AttemptOutput]) -> None:
         files = self._files
@@ -464,14 +471,12 @@ class _BatchFetcher:
             advice = f"to run those instances: {rerun_command(self._files.batch)}"
         tell(f"output of job {self._number} is missing: {first_of(self._problems)}; {advice}")
 
-    async def _remove_markers(self) -> None:
+    def _remove_markers(self) -> None:
         files = self._files
         markers = [path / files.plan.marker for path, receipts in files.receipts.items() if receipts is not None]
         for marker in markers:
             with writing(), contextlib.suppress(FileNotFoundError):
                 shutil.rmtree(marker.rename(f"{marker}.done"))  # so that no other `wait` sees a part of the receipts
-        if len(markers) == len(files.receipts):
-            await report_fetched(self._client, (part.task for part in (*files.parts, *files.outdated)))
 
 
 def _incomplete_origin(path: Path) -> str:

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import contextlib
 import filecmp
+import fnmatch
+import glob
 import os
 import shutil
 import stat
@@ -18,7 +20,8 @@ from itertools import count
 from pathlib import Path
 
 from mesos_actor.features.job_client.shell.partial_copies import PREFIX
-from mesos_actor.features.jobs.batch.output_names import MAX_NAME_BYTES, REPLACED, may_be_named_by
+from mesos_actor.features.jobs.batch.output_names import MAX_NAME_BYTES, REPLACED, with_wildcards
+from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER
 from mesos_actor.runtime.progress import tell
 
 _NO_RESULTS = (PREFIX, REPLACED, ".git")
@@ -127,6 +130,15 @@ def _find_strays(folder: Path, modes: Mapping[str, int], patterns: Sequence[str]
             yield from [path] if set(strays) == set(inner) else strays
         else:
             yield path
+
+
+def may_be_named_by(pattern: str, path: str) -> bool:
+    """Whether the pattern of an output file may give this path for some task."""
+    pattern = os.path.normpath(pattern)
+    path = os.path.normpath(path)
+    if pattern.count("/") != path.count("/") and not PLACEHOLDER.search(pattern):  # only an item can have a slash
+        return False
+    return fnmatch.fnmatchcase(path, with_wildcards(glob.escape(pattern)))
 
 
 def _free_name(result: Path) -> Path:

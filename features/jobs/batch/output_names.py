@@ -7,9 +7,6 @@ With `each`, GNU parallel's placeholders work too.
 
 from __future__ import annotations
 
-import fnmatch
-import glob
-import posixpath
 import re
 from collections.abc import Mapping
 from typing import Literal
@@ -74,14 +71,9 @@ def file_name(pattern: str, values: Mapping[str, str]) -> str:
     return name
 
 
-def may_be_named_by(pattern: str, path: str) -> bool:
-    """Whether `file_name` may give this path for some task."""
-    pattern = posixpath.normpath(pattern)
-    path = posixpath.normpath(path)
-    if pattern.count("/") != path.count("/") and not PLACEHOLDER.search(pattern):  # only an item can have a slash
-        return False
-    wildcards = _ANY_PART.sub(lambda part: "%" if part[2] == "%" else "*", glob.escape(pattern))
-    return fnmatch.fnmatchcase(path, wildcards)
+def with_wildcards(pattern: str) -> str:
+    """Return the pattern with `*` for each placeholder."""
+    return _ANY_PART.sub(lambda part: "%" if part[2] == "%" else "*", pattern)
 
 
 def result_pattern(pattern: str, values: Mapping[str, str]) -> str:

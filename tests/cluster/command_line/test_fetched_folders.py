@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.command_line.test_same_streams import FRONT_ENDS, files_in, shell
+from tests.cluster.command_line.in_bash import FRONT_ENDS, files_in, shell
 from tests.cluster.real_cluster import Cluster
 
 FIT = """--shell -- "mkdir out; for n in \\$(seq $2); do printf $1 >out/part\\$n; done; printf same >out/same" """

@@ -484,7 +484,7 @@ class RegistryPort:
             self._settle_later()
         elif self._may_rest():
             replica.try_to_rest()
-        self._arm(self.replica.next_wake_s())
+        self._arm(min(replica.next_wake_s(), self.slow_disks.next_wake_s()))
 
     def _may_rest(self) -> bool:
         """Whether the port itself waits for nothing: no turn, snapshot, operator's request or end of a condition."""

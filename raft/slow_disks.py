@@ -1,5 +1,5 @@
 """Detects masters with slow disks by timing their syncs. The leader reports those masters, and transfers its leadership
-if its own disk is slow.
+if another master's disk is much quicker than its own.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator
 
 from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.health import SLOW_SYNC_US
 from mesos_actor.protocol.messages.raft import SLOW_DISK_CONDITION
 from mesos_actor.protocol.messages.timings import Timings
 from mesos_actor.protocol.slowness import SLOW_FACTOR, TimingWindow, find_slow, timings_text
@@ -15,7 +16,7 @@ from mesos_actor.raft.progress import SILENT_S
 from mesos_actor.raft.replica import Replica
 
 SLOW_US = 100_000
-"""The least duration of a sync that can count as slow."""
+"""The least duration of a sync that can count as slow beside quicker masters. SLOW_SYNC_US is slow in any case."""
 SAMPLES = 5
 """The number of recent syncs by which a disk's speed is judged."""
 SAMPLE_S = 1.0
@@ -66,12 +67,15 @@ class SlowDisks:
         self._hand_over_at_s = 0.0
         self._handed_over_s = -math.inf
         self._retested_s = 0.0
+        #: The masters that are much slower than the others.
+        self._slower: list[str] = []
         self.reported: dict[str, float] = {}
         """Each slow master -> when its figure was last reported."""
 
     def begin_term(self) -> None:
         """Forget what was reported in earlier terms. Call this when the master begins to lead."""
         self.reported.clear()
+        self._slower = []
         own = self._own.window.timings
         is_still_slow = own is not None and own.least_us >= SLOW_US
         self._hand_over_at_s = self._handed_over_s + (HAND_OVER_AGAIN_S if is_still_slow else CIRCLE_S)
@@ -91,7 +95,8 @@ class SlowDisks:
         """Yield the conditions that have begun, changed or ended since the last call."""
         timings = self.timings()
         now_s = self._replica.now_s
-        slow = find_slow(timings, self.reported, SLOW_US)
+        self._slower = find_slow(timings, self._slower, SLOW_US)
+        slow = [name for name, syncs in timings.items() if name in self._slower or self._is_slow_alone(name, syncs)]
         for name in sorted(self.reported.keys() - slow):
             del self.reported[name]
             yield ReportCondition(f"{SLOW_DISK_CONDITION} of {name}", "")
@@ -100,6 +105,10 @@ class SlowDisks:
                 self.reported[name] = now_s
                 text = f"master {name}: its last syncs took {timings_text(timings[name])}"
                 yield ReportCondition(f"{SLOW_DISK_CONDITION} of {name}", text)
+
+    def _is_slow_alone(self, name: str, syncs: Timings) -> bool:
+        """Whether a disk is slow whatever the others are. A reported disk stays so until all samples are quick."""
+        return (syncs.most_us if name in self.reported else syncs.least_us) >= SLOW_SYNC_US
 
     def retest(self) -> None:
         """Write an empty entry if a master is called slow and nothing has been written lately."""
@@ -110,10 +119,14 @@ class SlowDisks:
             replica.submit(NO_OP)
             replica.leadership.flush()
 
+    def next_wake_s(self) -> float:
+        """When `retest` should be called again. An only master has no heartbeats that would wake it."""
+        return self._replica.now_s + SAMPLE_S if self.reported and self._replica.engine.leads else math.inf
+
     def hand_over(self, disk_problems: dict[str, str]) -> str:
         """If this master is slow, begin a transfer to a follower that is much quicker. Returns that follower, or ""."""
         replica = self._replica
-        if self._me not in self.reported or replica.now_s < self._hand_over_at_s:
+        if self._me not in self._slower or replica.now_s < self._hand_over_at_s:
             return ""
 
         timings = self.timings()

@@ -61,7 +61,7 @@ groups:
           description: New agents and frameworks wait for these writes. Check the masters' disks.
           command: mesos-actor masters
 
-      # MesosActorProblem names a disk that is much slower than its peers. These also fire if all disks are slow alike.
+      # MesosActorProblem names a slow disk too. These have its figure, and also fire if all agents' disks are slow alike.
       - alert: MesosActorSlowMasterDisk
         expr: max by (master) (mesos_actor_registry_sync_seconds) > 0.25
         for: 5m

@@ -22,7 +22,7 @@ MB.
 DISK_CONDITION = "disk"
 """The kind of condition (`disk of HOST:PORT`) by which the leader reports a master's full or read-only disk."""
 SLOW_DISK_CONDITION = "slow disk"
-"""The kind of condition (`slow disk of HOST:PORT`) by which the leader reports a disk much slower than the others."""
+"""The kind of condition (`slow disk of HOST:PORT`) by which the leader reports a master's slow disk."""
 SILENT_CONDITION = "silence"
 """The kind of condition (`silence of HOST:PORT`) by which the leader reports a follower that does not answer."""
 WAITING = "waiting"

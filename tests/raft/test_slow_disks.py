@@ -1,4 +1,4 @@
-"""A master whose disk is much slower than the others is named, and does not go on leading."""
+"""A master whose disk is slow is named, and does not go on leading if the others are quick."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.raft import background_sync
 from mesos_actor.raft.background_sync import Action, BackgroundSyncPort
 from mesos_actor.simulation.cluster.workload import Transfer
-from mesos_actor.testing import SimCluster, faults
+from mesos_actor.testing import SimCluster, cluster, faults
 from tests.raft.led_group import led
 from tests.simulation.judge.scenes import problems
 
@@ -66,16 +66,30 @@ def test_status_names_a_slow_follower_until_it_recovers_even_if_nobody_writes() 
 
 
 @pytest.mark.parametrize("sync_s", [0.35, 2])
-def test_disks_that_become_slow_and_quick_together_change_nothing(sync_s: float) -> None:
+def test_disks_that_become_slow_and_quick_together_are_named_and_keep_their_leader(sync_s: float) -> None:
     sim, _ = led(0, 0)
     term = newest_term(sim)
     keep_writing(sim, 8)
     for master in sim.masters:
         sim.faults.slow(master, sync_s=sync_s, at_s=sim.now_s, for_s=30)
-    keep_writing(sim, 45)
+    keep_writing(sim, 25)
+    assert all(f"Master {master.member} has a slow disk" in problems(sim) for master in sim.masters)
 
+    sim.run(45)
+    assert not problems(sim)
     assert newest_term(sim) == term
-    assert not sim.world.logged("condition")
+
+
+@pytest.mark.parametrize(("sync_s", "is_named"), [(0.15, False), (1.2, True)])
+def test_status_names_the_slow_disk_of_an_only_master_until_it_recovers(sync_s: float, is_named: bool) -> None:
+    sim = cluster(agents=1, masters=1)
+    keep_writing(sim, 3)
+    sim.faults.slow(sim.masters[0], sync_s=sync_s, at_s=sim.now_s, for_s=20)
+    keep_writing(sim, 15)
+    assert ("has a slow disk" in problems(sim)) == is_named
+
+    sim.run(45)
+    assert not problems(sim)
 
 
 def test_a_short_stall_of_the_leaders_disk_changes_nothing() -> None:

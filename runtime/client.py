@@ -39,7 +39,7 @@ from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime.channels import Channel, Report
 from mesos_actor.runtime.config_values import MAX_MASTERS, host_and_port, name_of
-from mesos_actor.runtime.progress import activity, tell_once
+from mesos_actor.runtime.progress import activity, tell_once, tell_unless_told
 from mesos_actor.transport.codec import encode_message
 from mesos_actor.transport.invitations import is_renewal_due, store_published
 from mesos_actor.transport.security import ASK_FOR_INVITATION, Keys
@@ -129,6 +129,8 @@ class Client:
         """The ids of the agents whose saved results were read because they did not answer."""
         self.told_warnings: deque[str] = deque(maxlen=100)
         """The latest warnings about tasks' output. Each comes with every read, and often from many tasks."""
+        self.gap = ""
+        """Why an answer so far may lack rows; the user has been told."""
         self._waiting_text = f"waiting for a leading master at {', '.join(map(name_of, masters))}"
         #: The last known leader.
         self._leader = self.masters[0]
@@ -228,6 +230,9 @@ class Client:
         answer = await self._ask_leader(query, query.operation_id)
         if not isinstance(answer, QueryResult):
             raise MesosActorError(f"the master answered a question with {type(answer).__name__}")
+        if answer.gap and answer.gap != self.gap:
+            self.gap = answer.gap
+            tell_unless_told(answer.gap)
         return [json.loads(row) for row in answer.rows], answer.next
 
     async def wait_for(self, framework_id: str, until: str, limit_s: float) -> JobRow | None:

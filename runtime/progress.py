@@ -162,6 +162,14 @@ def tell_once(text: str) -> None:
         complain(f"mesos-actor: {text}")
 
 
+def tell_unless_told(text: str) -> None:
+    """Like `tell`, but the command line does not repeat what it has just told."""
+    if _line.told is None:
+        tell(text)
+    else:
+        tell_once(text)
+
+
 @contextlib.contextmanager
 def activity(text: str) -> Iterator[Activity]:
     """Show `text` while the block takes longer than a second. Of several such blocks, the latest is shown."""

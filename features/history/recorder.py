@@ -207,4 +207,4 @@ class Recorder:
         if message.reason:
             ctx.send(message.client, Refused(message.reason, message.text, operation_id=message.operation_id))
         else:
-            ctx.send(message.client, QueryResult(message.operation_id, message.rows, message.next))
+            ctx.send(message.client, QueryResult(message.operation_id, message.rows, message.next, message.gap))

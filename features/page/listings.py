@@ -69,4 +69,4 @@ def list_tasks(scene: Scene, _query: Query, answer: questions.QueryResult) -> Js
     for past in map(msgspec.json.decode, answer.rows):
         row = task_row(scene.visibility, mirror_task(past))
         rows.append(row | {"host": past["hostname"], "item": past.get("item"), "peak_bytes": past["memory_peak_bytes"]})
-    return {"rows": rows, "next": answer.next}
+    return {"rows": rows, "next": answer.next, "gap": answer.gap}

@@ -269,6 +269,7 @@ class HistoryRead(Message, frozen=True):
     next: str = ""
     reason: str = ""
     text: str = ""
+    gap: str = ""
 
 
 # -- between a backup's client and a history port ---------------------------------------------------------------------

@@ -55,6 +55,8 @@ class QueryResult(Message, frozen=True):
     operation_id: Id[OperationId]
     rows: Few[Row] = ()
     next: Text = ""
+    gap: Text = ""
+    """A sentence for the user if rows may be missing or outdated, as when the history cannot be written."""
 
 
 class WhoLeads(Message, frozen=True):

@@ -15,6 +15,7 @@ from functools import partial
 from typing import NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from mesos_actor.features.history.job_rows import to_row
 from mesos_actor.features.history.shell import queries
@@ -529,12 +530,20 @@ class HistoryPort:
         key = (request.client, request.query.operation_id)
         if self._queries.get(key) is query:  # else its client has left
             del self._queries[key]
-            self._outlet.send(MASTER, result)
+            # A list of ended jobs is whole in any case, because the leader adds those that are not stored yet.
+            self._outlet.send(MASTER, replace(result, gap=self._gap()) if isinstance(result, HistoryRead) else result)
 
         # The same principal's other queries go to the back.
         for own in [key for key, other in self._queries.items() if other.request.principal == request.principal]:
             self._queries[own] = self._queries.pop(own)
         self._serve_queries()
+
+    def _gap(self) -> str:
+        """Say why this store lacks new rows, or return "". Agents send no more until a majority has stored the last."""
+        problems = [peer.problem for peer in self._peers.values() if peer.problem]
+        lacks_majority = len(self._peers) - len(problems) < self._needed_peers
+        problem = self.problem or (problems[0] if lacks_majority else "")
+        return problem and f"the history is behind, because it cannot be written ({problem}); new rows are missing"
 
     def _read(self, request: ReadHistory | FindJobs, now_us: int) -> HistoryRead | JobsFound:
         key = (request.client, request.query.operation_id)

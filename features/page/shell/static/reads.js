@@ -50,14 +50,16 @@ export function readPages(ui, params) {
   const count = Math.min(MAX_PAGES, Number(ui.params.pages) || 1);
   const rows = [];
   let after = "";
+  let gap = "";
   for (let page = 0; page < count; page++) {
     const { good, value } = entryOf(ui, { ...params, after }, () => count > 1);
     if (!good) return { rows, error: value?.error, isPending: !value };
     rows.push(...good.rows);
     after = good.next;
-    if (!after) return { rows, error: value.error };
+    gap ||= good.gap;
+    if (!after) return { rows, error: value.error, gap };
   }
-  return { rows, hasMore: true, showMore: count < MAX_PAGES && (() => ui.set({ pages: count + 1 }, true)) };
+  return { rows, gap, hasMore: true, showMore: count < MAX_PAGES && (() => ui.set({ pages: count + 1 }, true)) };
 }
 
 /** The containers on the first of these hosts: id -> { job, cpus, bytes, gpuPercent, gpuBytes }. `cpus` is null until two readings differ. */

@@ -116,7 +116,8 @@ export function useChart(ui) {
 export const isLive = (task) => ["staging", "starting", "running", "unhealthy", "killing"].includes(task.state);
 
 /** The line below a list that `readPages` has filled. */
-export function olderRows({ error, isPending, hasMore, showMore }, noun) {
+export function olderRows({ error, gap, isPending, hasMore, showMore }, noun) {
+  if (gap) return html`<p class="more">This list may be outdated: ${gap}.</p>${olderRows({ error, hasMore, showMore }, noun)}`;
   if (error) return html`<p class="more">Older ${noun} may be missing. ${error}</p>`;
   if (isPending) return html`<p class="more">Asking the history …</p>`;
   if (!hasMore) return nothing;

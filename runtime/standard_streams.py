@@ -72,6 +72,26 @@ def prepare() -> None:
         sys.stderr = os.fdopen(2, "w", closefd=False)
 
 
+def guard_terminals() -> None:
+    """Escape the control sequences in all text that is printed to a terminal, since names, items and messages come from
+    other users. Call this once in a command. Our own sequences, other than colours, go to the streams' `buffer`."""
+    for stream in (sys.stdout, sys.stderr):
+        if stream is not None and stream.isatty():
+            _guard(stream)
+
+
+def _guard(stream: Any) -> None:
+    from mesos_actor.runtime.escaping import escaped
+
+    write = stream.write
+
+    def write_escaped(text: str) -> int:
+        write(escaped(text))
+        return len(text)
+
+    stream.write = write_escaped
+
+
 def complain(text: str) -> None:
     """Print a line on standard error. If that is closed or full, the line is dropped."""
     try:

@@ -47,10 +47,11 @@ def run_to_the_end() -> int:
 def run_here() -> None:
     """Run the command of `sys.argv` in this process, and exit. Lost output is reported in one line, and changes the
     status only for commands whose sole job is to print."""
-    from mesos_actor.runtime.standard_streams import OutputLost, prepare
+    from mesos_actor.runtime.standard_streams import OutputLost, guard_terminals, prepare
 
     gc.set_threshold(GC_AFTER)
     prepare()
+    guard_terminals()
     try:
         _run(sys.argv[1:])
         sys.stdout.flush()

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 
 from mesos_actor.apps.terminal.style import DIM, YELLOW, Style
 from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.runtime.escaping import escaped
 from mesos_actor.runtime.standard_streams import complain
 
 INTERVAL_S = 2.0
@@ -99,8 +100,15 @@ def draw(text: str, footer: str, failure: str = "") -> None:
         lines = lines[: height - 1]
         footer = f"{hidden} more lines; {footer}"
     # Erase before writing: without wrapping, erasing afterwards would remove the last character of a full line.
-    body = "".join(f"\x1b[K{line}\n" for line in lines)
-    print(f"\x1b[H{body}\x1b[J\x1b[{height};1H{style.paint(footer, DIM)}", end="", flush=True)
+    body = "".join(f"\x1b[K{escaped(line)}\n" for line in lines)
+    _control(f"\x1b[H{body}\x1b[J\x1b[{height};1H{escaped(style.paint(footer, DIM))}")
+
+
+def _control(text: str) -> None:
+    """Write our own control sequences, which `print` would escape."""
+    sys.stdout.flush()
+    sys.stdout.buffer.write(text.encode(sys.stdout.encoding, "backslashreplace"))
+    sys.stdout.buffer.flush()
 
 
 @contextlib.contextmanager
@@ -110,13 +118,13 @@ def full_screen() -> Iterator[None]:
     try:
         if before is not None:
             tty.setcbreak(0)
-        print(ENTER, end="")
+        _control(ENTER)
         yield
     finally:
         if before is not None:
             with contextlib.suppress(termios.error):  # the terminal has hung up
                 termios.tcsetattr(0, termios.TCSAFLUSH, before)
-        print(LEAVE, end="", flush=True)
+        _control(LEAVE)
 
 
 def quit_pressed() -> bool:

@@ -7,6 +7,7 @@ import os
 import pwd
 import shutil
 import sys
+import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -294,9 +295,18 @@ def _writing(file: str, registry: bytes) -> Iterator[BackupWriter]:
         fail(f"{file}: {error.strerror or error}")
 
 
+@contextlib.contextmanager
+def _printed_at_end() -> Iterator[BinaryIO]:
+    """A backup has the texts of all users, so a terminal gets it as text, which is filtered."""
+    with tempfile.TemporaryFile() as file:
+        yield file
+        file.seek(0)
+        sys.stdout.writelines(line.decode(errors="backslashreplace") for line in file)
+
+
 def _open_output(file: str) -> contextlib.AbstractContextManager[BinaryIO]:
     if file == "-":
-        return contextlib.nullcontext(sys.stdout.buffer)
+        return _printed_at_end() if sys.stdout.isatty() else contextlib.nullcontext(sys.stdout.buffer)
     path = Path(file).expanduser().absolute()
     if path.exists() and not path.is_file():
         return path.open("wb")  # a pipe or a device: it cannot be replaced, and need not be

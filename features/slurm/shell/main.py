@@ -120,7 +120,9 @@ def _run_command(name: str, words: list[str]) -> int:
     from mesos_actor._version import __version__
     from mesos_actor.features.slurm.environment import input_variables
     from mesos_actor.features.slurm.options import hint_warnings, parse, read_count, usage, with_variables
+    from mesos_actor.runtime.standard_streams import guard_terminals
 
+    guard_terminals()
     gc.set_threshold(100_000)  # nearly all that imports create stays in use
     command = load_command(name)
 

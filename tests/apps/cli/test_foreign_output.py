@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli.file_transfer import print_file
-from mesos_actor.apps.terminal.escaping import RESET, Escaper
 from mesos_actor.protocol.rows import JsonObject
+from mesos_actor.runtime.escaping import RESET, Escaper, escaped
 
 TITLE, ESCAPED_TITLE = b"\x1b]0;hi\x07", rb"\x1b]0;hi\x07"
 
@@ -31,6 +31,20 @@ def test_only_text_and_colours_pass_however_the_stream_is_split(data: bytes, sho
     for at in range(len(data)):
         escaper = Escaper("utf-8")
         assert escaper.filter(data[:at]) + escaper.filter(data[at:]) + escaper.finish() == shown
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("größe\t1\r\n", "größe\t1\r\n"),
+        ("\x1b[31mours\x1b[0m\n", "\x1b[31mours\x1b[0m\n"),
+        ("\x1b[8mhidden", "\x1b[8mhidden\x1b[0m"),
+        ("eve\rann \x9b2J\x1b[31", r"eve\x0dann \x9b2J\x1b[31"),
+        (TITLE.decode(), ESCAPED_TITLE.decode()),
+    ],
+)
+def test_printed_text_cannot_change_other_text(text: str, shown: str) -> None:
+    assert escaped(text) == shown
 
 
 class Sandbox:

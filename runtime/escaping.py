@@ -1,4 +1,8 @@
-"""Makes another user's output safe for a terminal, which would otherwise obey its control sequences."""
+"""Makes another user's text safe for a terminal, which would otherwise obey its control sequences.
+
+All text that a command prints passes `escaped`; see `standard_streams.guard_terminals`. A task's output is written as
+bytes, and passes an `Escaper` if the task is somebody else's.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +14,22 @@ MAX_PARAMETER_CHARS = 64
 _BEGINNING = rf"\x1b\[[0-9;:]{{0,{MAX_PARAMETER_CHARS}}}"
 _CONTROL = re.compile(rf"({_BEGINNING}m|\x1b\[K)|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 _UNFINISHED = re.compile(rf"({_BEGINNING}|\x1b)\Z")
+_LONE_RETURN = re.compile(r"\r(?!\n)")
 RESET = b"\x1b[0m"
 """The terminal sequence that ends all colours."""
+
+
+def escaped(text: str) -> str:
+    """Return what `Escaper` makes of a whole text. A colour ends with the text, and a carriage return is escaped too,
+    because the rest of a row could overwrite its beginning."""
+    text = _CONTROL.sub(lambda found: found[1] or _spelled(found), _LONE_RETURN.sub(_spelled, text))
+    last_style = text.rfind("\x1b")
+    reset = RESET.decode()
+    return text if last_style < 0 or text.startswith(reset, last_style) else text + reset
+
+
+def _spelled(found: re.Match[str]) -> str:
+    return f"\\x{ord(found[0]):02x}"
 
 
 class Escaper:
@@ -44,4 +62,4 @@ class Escaper:
 
     def _replacement(self, found: re.Match[str]) -> str:
         self._is_styled = self._is_styled or bool(found[1])
-        return found[1] or f"\\x{ord(found[0]):02x}"
+        return found[1] or _spelled(found)

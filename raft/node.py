@@ -484,7 +484,10 @@ class RegistryPort:
             self._settle_later()
         elif self._may_rest():
             replica.try_to_rest()
-        self._arm(min(replica.next_wake_s(), self.slow_disks.next_wake_s()))
+        self._arm(self._next_wake_s())
+
+    def _next_wake_s(self) -> float:
+        return min(self.replica.next_wake_s(), self.slow_disks.next_wake_s())
 
     def _may_rest(self) -> bool:
         """Whether the port itself waits for nothing: no turn, snapshot, operator's request or end of a condition."""
@@ -561,7 +564,7 @@ class RegistryPort:
 
     def _on_timer(self) -> None:
         self._timer = None
-        wake_s = self.replica.next_wake_s()
+        wake_s = self._next_wake_s()
         if self._now_s() < wake_s:
             self._arm(wake_s)  # the deadline has moved, for example by a heartbeat
         elif not self._settling:

@@ -3,36 +3,12 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from tests.cluster.real_cluster import LIMIT_S, Cluster
-
-FUNCTIONS = """
-run() { mesos-actor run --cpus 0.1 "$@"; }
-submit() { job=$(mesos-actor submit --cpus 0.1 "$@") && mesos-actor wait "$job" >&2; }
-"""
-FRONT_ENDS = pytest.mark.parametrize("front_end", ["run", "submit"])
-
-
-def shell(shared: Cluster, here: Path, script: str) -> subprocess.CompletedProcess[str]:
-    env = shared.environment() | {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
-    return subprocess.run(
-        ["bash", "-c", FUNCTIONS + script],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        cwd=here,
-        env=env,
-        timeout=LIMIT_S,
-    )
-
-
-def files_in(folder: Path) -> dict[str, str]:
-    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+from tests.cluster.command_line.in_bash import FRONT_ENDS, files_in, shell
+from tests.cluster.real_cluster import Cluster
 
 
 @FRONT_ENDS

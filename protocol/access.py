@@ -24,6 +24,7 @@ from mesos_actor.protocol.ids import Principal, Role
 from mesos_actor.protocol.job_keys import acting_in, is_within, owner_of, split_limited
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Task
+from mesos_actor.protocol.new_teams import is_own_team
 from mesos_actor.protocol.ownership import TRUSTED, may_act_for
 from mesos_actor.protocol.validation.network import BRIDGE, SEGMENTS
 from mesos_actor.protocol.validation.team_limits import team_limits_error
@@ -89,8 +90,8 @@ class Access:
         self.agent_table = table if self.enforced else AccessTable()
         """The table as agents get it."""
         rules: dict[str, list[AccessRule]] = {}
-        # A principal's own rule comes first, because it decides the default user.
-        for rule in sorted(table.rules if self.enforced else (), key=is_group):
+        # The first rule decides the defaults: a principal's own, then the teams that others share, then its own team.
+        for rule in sorted(table.rules if self.enforced else (), key=lambda rule: (is_group(rule), is_own_team(rule))):
             for name in rule.members if is_group(rule) else (rule.name,):
                 rules.setdefault(name, []).append(rule)
         listed = {name: Grant(*(_union(own, field) for field in Grant._fields)) for name, own in rules.items()}
@@ -386,6 +387,11 @@ def command_of(task: Task) -> Command:
 
 def is_group(rule: AccessRule) -> bool:
     return rule.name.startswith(GROUP_PREFIX)
+
+
+def people_in(table: AccessTable) -> set[str]:
+    """The people who have a rule, or are members of a team."""
+    return {name for rule in table.rules for name in (rule.members if is_group(rule) else (rule.name,))}
 
 
 def _with_own_user(principal: str, grant: Grant) -> Grant:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from mesos_actor.actors.actor import SECOND_US, Actor, Context
 from mesos_actor.actors.master_parts.access.auditor import Auditor
 from mesos_actor.actors.master_parts.access.authorizer import Authorizer
+from mesos_actor.actors.master_parts.access.first_table import FirstTable
 from mesos_actor.actors.master_parts.access.invitations import Invitations
 from mesos_actor.actors.master_parts.access.job_keys import JobKeys
 from mesos_actor.actors.master_parts.access.logins import Logins
@@ -137,6 +138,7 @@ class LeaderTerm:
         self.watchers = Watchers(tables, self.operators)
         self.logins = Logins(tables, self.registry, self.watchers.have_gateways_reached)
         self.invitations = Invitations(tables, self.registry, self.job_keys, self.logins)
+        self.first_table = FirstTable(tables, self.registry)
         self.frameworks = Frameworks(
             tables,
             self.registry,

@@ -171,7 +171,7 @@ class InvitedUser(MesosActor):
 
     def start(self, slots: int) -> None:
         super().start(slots)
-        token = self._cli("invite", "user", "ada").split("join ")[1].split()[0]
+        token = self._cli("invite", "user", "ada", "--users", ":agent").split("join ")[1].split()[0]
         self.env["MESOS_ACTOR_KEY_DIR"] = str(self.directory / "ada")
         self._cli("join", token, "--key-dir", self.env["MESOS_ACTOR_KEY_DIR"])
 

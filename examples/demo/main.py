@@ -230,7 +230,7 @@ class Tour:
     def share_between_users(self) -> None:
         self.chapter("Alice's sweep fills the cluster, and Bob's own scheduler still gets its share")
         for name in ("alice", "bob"):
-            self.type(f"$(mesos-actor invite user {name}) --key-dir {name}")
+            self.type(f"$(mesos-actor invite user {name} --users :agent) --key-dir {name}")
 
         self.type("mesos-actor submit --key-dir alice --name alices --time-limit 1m --instances 1000 -- sleep 1")
         self.cluster.until(lambda: self.count_cpus("alice") >= 2 * AGENT_CPUS)

@@ -23,10 +23,10 @@ def can_have_members() -> bool:
     return subprocess.run(command, user=UNIX_USER, cwd="/", capture_output=True, check=False).returncode == 0
 
 
-def invite(cluster: Cluster, name: str) -> dict[str, str]:
+def invite(cluster: Cluster, name: str, *options: str) -> dict[str, str]:
     """Invite a user, and return the variables with which a command is theirs."""
     env = {"MESOS_ACTOR_KEY_DIR": str(cluster.directory / f"keys-of-{name}")}
-    _, *join = cluster.ok("invite", "user", name).split()
+    _, *join = cluster.ok("invite", "user", name, *options).split()
     joined = cluster.cli(*join, env=env)
     assert joined.status == 0, joined
     return env
@@ -35,6 +35,5 @@ def invite(cluster: Cluster, name: str) -> dict[str, str]:
 def become_member(cluster: Cluster) -> None:
     """Where that is possible, make all further commands and programs those of alice in the team `ads`."""
     if can_have_members():
-        env = invite(cluster, "alice")
         cluster.ok("access", "set", "@ads", "--members", "alice", "--roles", "ads", "--users", UNIX_USER)
-        cluster.user_env = env
+        cluster.user_env = invite(cluster, "alice")

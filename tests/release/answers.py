@@ -22,7 +22,7 @@ SERVICE = {**TASK, "name": "web", "role": "shop", "ports": ["http"], "volume": {
 WINDOW = MaintenanceWindow((MachineId("spare"),), Unavailability(1 << 62, 1))
 REQUESTS = (
     PutSecret(OperationId("secret"), Role("shop"), SecretValue("token", b"hush")),
-    Invite(OperationId("invite"), "0" * 40, "bob", 1, 3_600_000),
+    Invite(OperationId("invite"), "0" * 40, "", 1, 3_600_000),
     ChangeMaintenance(OperationId("window"), "add", (WINDOW,)),
 )
 """These give a row to the queries that would have none, and whose rows are not declared."""

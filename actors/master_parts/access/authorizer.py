@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, recovers
 from mesos_actor.actors.master_parts.access.auditor import Auditor
+from mesos_actor.actors.master_parts.access.first_table import switch_off_error
 from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient, request_of
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol import instructions
@@ -241,6 +242,10 @@ class Authorizer(TermPart):
 
     @handles(ChangeAccess, sender=Sender.OPERATOR)
     def on_change_access(self, ctx: Context, sender: Address, message: ChangeAccess) -> None:
+        if not message.enforced and (problem := switch_off_error(self.cluster, ctx.now_us)):
+            self.replies.refuse(ctx, sender, message, "invalid", problem)
+            return
+
         # Without the id, a delayed duplicate could give back a right that a later request has taken.
         request_id = f"{ctx.principal} access {message.operation_id}" if message.operation_id else ""
         command = SetAccess(message.rules, message.removed, message.enforced)

@@ -11,6 +11,7 @@ import msgspec
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit, recovers
 from mesos_actor.actors.master_parts.access.authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
+from mesos_actor.actors.master_parts.access.first_table import NEEDS_TABLE
 from mesos_actor.actors.master_parts.access.job_keys import JobKeys
 from mesos_actor.actors.master_parts.access.logins import Logins
 from mesos_actor.actors.master_parts.state.key_table import KeyFiles
@@ -70,6 +71,7 @@ class Invitations(TermPart):
     def use_files(self, ctx: Context, files: KeyFiles) -> None:
         """Follow this master's key directory."""
         self.table.use_files(files)
+        self.composition.emit("users_added", ctx)
         self.logins.publish(ctx)
 
     def _propose(
@@ -86,6 +88,8 @@ class Invitations(TermPart):
     @handles(Invite, sender=Sender.OPERATOR)
     def on_invite(self, ctx: Context, sender: Address, message: Invite) -> None:
         problem = invitation_error(message.user, message.uses, message.valid_ms, message.key_valid_ms)
+        if not problem and message.user and not self.cluster.access.enforced:
+            problem = NEEDS_TABLE
         if problem := problem or self._agents_error(message.user):
             self.replies.refuse(ctx, sender, message, "invalid", problem)
             return
@@ -102,6 +106,7 @@ class Invitations(TermPart):
     @after_commit(AddInvitation)
     def invited(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         self._apply(committed)
+        self.composition.emit("users_added", ctx)
         self.registry.answer_done(ctx, operation)
 
     @after_commit(AddJobKey)

@@ -11,6 +11,7 @@ from itertools import islice
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit
 from mesos_actor.actors.master_parts.access.authorizer import Authorizer
+from mesos_actor.actors.master_parts.access.first_table import switch_off_error
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, number_position
 from mesos_actor.actors.master_parts.operators import Operators
 from mesos_actor.actors.master_parts.problems.obstacles import Obstacle, limit_obstacle
@@ -51,7 +52,10 @@ class TeamRequests(TermPart):
 
     @handles(ApplyTeams, sender=Sender.OPERATOR)
     def on_apply_teams(self, ctx: Context, sender: Address, message: ApplyTeams) -> None:
-        if problem := teams_error(message.teams):
+        problem = teams_error(message.teams)
+        if not problem and not message.teams.table.enforced:
+            problem = switch_off_error(self.cluster, ctx.now_us)
+        if problem:
             self.replies.refuse(ctx, sender, message, "invalid", problem)
             return
 

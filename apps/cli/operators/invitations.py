@@ -25,9 +25,9 @@ from mesos_actor.apps.daemon.addresses import outward_address
 from mesos_actor.apps.daemon.config import AGENT_KEYS, load_config
 from mesos_actor.apps.daemon.start_config import StartConfig
 from mesos_actor.apps.terminal.signatures import keyword, parameters_of, set_parameters
-from mesos_actor.features.job_client.shell.teams import add_member, warn_of_guest
+from mesos_actor.features.job_client.shell.teams import give_team
 from mesos_actor.protocol.errors import InvalidInput, Unanswered
-from mesos_actor.protocol.keys import MAX_USES, UNKNOWN_INVITATION
+from mesos_actor.protocol.keys import MAX_USES, UNKNOWN_INVITATION, invitation_error
 from mesos_actor.protocol.messages.access import Invite, Join, PublishedKeys
 from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime import credentials
@@ -71,8 +71,13 @@ def agent(uses: Uses = 1, expires: Expires = "1h", cluster: SecureConnection = C
 def user(
     name: Annotated[str, Argument(metavar="NAME", help="The user's name in the cluster.")],
     team: Annotated[
-        str | None, Option(metavar="NAME", help="Make the user a member of this team, which is created if it is new.")
+        str | None,
+        Option(metavar="NAME", help="The user's team, which is created if it is new. Default: a team of her own."),
     ] = None,
+    users: Annotated[
+        str,
+        Option(metavar="USER,…", help="The Unix users of a new team, in place of its own. :agent: each agent's user."),
+    ] = "",
     force: Annotated[
         bool, Option("--force", help="Create the first team although others' jobs lose their role.")
     ] = False,
@@ -83,15 +88,16 @@ def user(
 ) -> None:
     """Print the command that gives a user a key for this cluster.
 
-    With --team, the user's tasks run as the team's Unix user. Until the cluster has a team, the tasks of an invited
-    user run as whoever runs each agent, which may be root.
+    The user's tasks run as the team's Unix user, `mesos-team-TEAM`, which needs no account on the hosts. Only agents
+    that root runs can start them.
     """
     if not name:
         fail("NAME is empty; give the user's name")
-    if team is not None:
-        add_member(cluster, team, name, may_create=True, force=force)
-    elif force:
-        fail("--force does nothing without --team; leave it out")
+    # A refused invitation must leave no team behind.
+    if problem := invitation_error(name, uses, round(expires * 1_000), round((key_expires or 0) * 1_000)):
+        raise InvalidInput(problem)
+
+    give_team(cluster, name, team, tuple(users.replace(",", " ").split()), force=force)
     _invite(name, uses, expires, cluster, key_expires or 0)
 
 
@@ -109,9 +115,6 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
     token = cluster.call(ask)
     if name and all(row["source"] == "invitation" for row in cluster.query("keys", {"name": name, "kind": "user"})):
         warn_of_credentials(cluster, name)
-
-    if name:
-        warn_of_guest(cluster, name)
 
     where = f"Send this to {name}" if name else "Run this on the new host"
     if not _for_others(token.masters.split(",")):

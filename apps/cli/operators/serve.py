@@ -272,8 +272,7 @@ def init(
     """Make the key of a new cluster; copy the directory to every master. To use a cluster that exists, see `join`.
 
     With --client, make a key for one user instead: put the printed line into authorized/NAME.pub on the masters, and
-    the cluster's cluster.pub beside client.key. That user's tasks may run as any Unix user until `access set` gives the
-    user a rule.
+    the cluster's cluster.pub beside client.key. Put that user into a team first, with `team add` or the teams file.
 
     With --http, make a secret for a program's HTTP requests instead. The running cluster registers it in place of
     NAME's previous secret, and `keys revoke` ends it. The name `cluster` has an operator's rights. People use `page

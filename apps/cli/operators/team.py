@@ -21,11 +21,11 @@ from mesos_actor.features.job_client.shell.teams import (
     ask_key_holders,
     ask_revocable_people,
     ask_teams,
-    people_in,
     teams_request,
     with_rules,
 )
-from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.access import Access, people_in
+from mesos_actor.protocol.new_teams import is_own_team
 from mesos_actor.runtime.connection import Connection
 
 Member = Annotated[str, Argument(metavar="USER", help="The person's name in the cluster.")]
@@ -62,9 +62,10 @@ def remove(user: Member, force: Force = False, cluster: SecureConnection = CLUST
         fail("you would lose the right to revoke your own key halfway; ask another operator to remove you")
 
     if is_listed:
-        groups = (rule for rule in before.table.rules if user in rule.members)
-        smaller = [replace(rule, members=tuple(name for name in rule.members if name != user)) for rule in groups]
-        after = with_rules(before, smaller, removed=[user])
+        groups = [rule for rule in before.table.rules if user in rule.members]
+        shared = [rule for rule in groups if not is_own_team(rule)]
+        smaller = [replace(rule, members=tuple(name for name in rule.members if name != user)) for rule in shared]
+        after = with_rules(before, smaller, removed=[user, *(rule.name for rule in groups if is_own_team(rule))])
         orphans = find_orphans(cluster, Access(before.table), Access(after.table))
         require_consent(orphans, is_given=force, other_way="Or end those jobs first: mesos-actor cancel JOB")
         cluster.request(teams_request(before, after))

@@ -7,11 +7,12 @@ from collections.abc import Iterator, Sequence
 
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.jobs.summary import has_ended, submitted_kind
-from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group
+from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group, people_in
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, Unavailable
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.new_teams import is_own_team
 from mesos_actor.protocol.rows.jobs import JobRow
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
@@ -78,7 +79,11 @@ def find_losses(cluster: Connection, before: AccessTable, after: AccessTable) ->
     """Describe each member whom the change drops, and each job that could then start no task."""
     kept = {rule.name: rule for rule in after.rules}
     losses: list[str] = []
+    listed = people_in(after)
     for rule in before.rules:
+        if is_own_team(rule) and rule.members[0] in listed:
+            continue  # it only stood in for the team that the user has now
+
         staying = kept[rule.name].members if rule.name in kept else ()
         team = rule.name.removeprefix(GROUP_PREFIX)
         losses += (f"{member} leaves the team {team}" for member in rule.members if member not in staying)

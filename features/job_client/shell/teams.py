@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 
 import msgspec
 from msgspec.structs import replace
 
+from mesos_actor.actors.master_parts.problems.problem import command
 from mesos_actor.features.job_client.shell.access_warnings import (
     find_losses,
     find_orphans,
@@ -16,12 +16,14 @@ from mesos_actor.features.job_client.shell.access_warnings import (
 )
 from mesos_actor.features.job_client.shell.job_file import JobFile
 from mesos_actor.features.job_client.shell.team_file import format_difference, read_teams
-from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, Access, is_group
+from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, Access, people_in
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
-from mesos_actor.protocol.ids import Principal, Role
+from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ApplyTeams, Teams
-from mesos_actor.protocol.ownership import JOB_PRINCIPAL, TRUSTED
+from mesos_actor.protocol.new_teams import TEAM_NAME, new_team, own_team, taken_names
+from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.rows.jobs import Applied
+from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX, account_id
 from mesos_actor.protocol.validation.access import changed_table, digest_of, quota_changes
 from mesos_actor.protocol.validation.quotas import INVALID
 from mesos_actor.runtime.connection import Connection, new_id
@@ -43,11 +45,6 @@ def teams_request(before: Teams, after: Teams, *, dry_run: bool = False, force: 
     return ApplyTeams(new_id(), digest_of(before), dry_run, force, after)
 
 
-def people_in(table: AccessTable) -> set[str]:
-    """The people who have a rule, or are members of a team."""
-    return {name for rule in table.rules for name in (rule.members if is_group(rule) else (rule.name,))}
-
-
 def ask_key_holders(cluster: Connection) -> set[str]:
     """The people who have a valid key or an open invitation."""
     return {row["name"] for row in cluster.query("keys") if row["kind"] == "user" and row["source"] != "expired"}
@@ -65,68 +62,100 @@ def with_rules(teams: Teams, rules: Iterable[AccessRule], removed: Iterable[str]
     return replace(teams, table=changed_table(teams.table, rules, removed, teams.table.enforced))
 
 
-def add_member(cluster: Connection, team: str, user: str, *, may_create: bool = False, force: bool = False) -> None:
-    """Make `user` a member of `team`. A new team gets the role and the Unix user of its name, and the first team turns
-    the access table on. Raises MesosActorError, also if jobs would lose their role and `force` is not set."""
-    team = team.removeprefix(GROUP_PREFIX)
+def add_member(cluster: Connection, team: str, user: str) -> None:
+    """Make `user` a member of `team`. Raises MesosActorError."""
     before = ask_teams(cluster)
-    rule = next((rule for rule in before.table.rules if rule.name == GROUP_PREFIX + team), None)
-    if rule is not None:
-        if user not in rule.members:
-            larger = replace(rule, members=(*rule.members, Principal(user)))
-            cluster.request(teams_request(before, with_rules(before, [larger])))
-    elif may_create:
-        _create_team(cluster, before, team, Principal(user), force)
-    else:
+    rule = _find_team(before, team)
+    if rule is None:
         raise MesosActorError(
             f"there is no team {team!r}; define it in a file for `apply`, or see: mesos-actor team show"
         )
-    tell(f"{user} is a member of {team}")
+
+    if user not in rule.members:
+        larger = replace(rule, members=(*rule.members, Principal(user)))
+        cluster.request(teams_request(before, with_rules(before, [larger])))
+    tell(f"{user} is a member of {rule.name.removeprefix(GROUP_PREFIX)}")
 
 
-def _create_team(cluster: Connection, before: Teams, team: str, member: Principal, force: bool) -> None:
-    if not re.fullmatch(r"[a-z_][a-z0-9_-]{0,31}", team) or team == "root":
-        raise InvalidInput(
-            f"--team: {team!r} cannot be a team's Unix user; choose a short name in lower case, not root"
-        )
+def give_team(cluster: Connection, user: str, team: str | None, unix_users: tuple[str, ...], *, force: bool) -> None:
+    """Put a user who is about to be invited into `team`, which is created if it is new. Without `team`, a user who has
+    no rule yet gets a team of her own. `unix_users` replace a new team's own account. Raises MesosActorError, also if
+    jobs would lose their role and `force` is not set."""
+    before = ask_teams(cluster)
+    if team is None and user in people_in(before.table):
+        if unix_users and unix_users != Access(replace(before.table, enforced=True)).users_of(user):
+            raise InvalidInput(f"--users is for a new team, and {user} has one; change `users` in the teams file")
+        if not before.table.enforced:
+            _add_rules(cluster, before, (), user, force)
+        return
 
-    # Only root can start a task as another user.
-    unix_user = AGENT_USER if _has_only_ordinary_agents(cluster) else team
-    rule = AccessRule(GROUP_PREFIX + team, (member,), (unix_user,), (Role(team),))
-    is_first = not before.table.rules
-    table = changed_table(before.table, [rule], (), before.table.enforced or is_first)
+    if team is not None and (known := _find_team(before, team)):
+        if unix_users and unix_users != known.users:
+            raise InvalidInput(f"--users is for a new team, and {team} exists; change `users` in the teams file")
+        if not before.table.enforced:
+            _add_rules(cluster, before, (), user, force)
+        add_member(cluster, team, user)
+        return
+
+    rule = own_team(user, _ask_taken_names(cluster, before, user)) if team is None else _named_team(team, user)
+    rule = replace(rule, users=unix_users or rule.users)
+    _check_account_is_free(before.table, rule)
+    _add_rules(cluster, before, (rule,), user, force)
+    _tell_of_new_team(cluster, rule)
+
+
+def _find_team(teams: Teams, team: str) -> AccessRule | None:
+    name = GROUP_PREFIX + team.removeprefix(GROUP_PREFIX)
+    return next((rule for rule in teams.table.rules if rule.name == name), None)
+
+
+def _named_team(team: str, member: str) -> AccessRule:
+    name = team.removeprefix(GROUP_PREFIX)
+    if not TEAM_NAME.fullmatch(name):
+        raise InvalidInput(f"--team: {name!r} cannot be part of a Unix user's name; choose a short name in lower case")
+    return new_team(name, member)
+
+
+def _ask_taken_names(cluster: Connection, teams: Teams, user: str) -> set[str]:
+    """A role opens its jobs, secrets and volumes, so a user who is named like somebody's role must not get it."""
+    roles = [role for row in cluster.query("frameworks") if row["principal"] != user for role in row["roles"]]
+    roles += (row["role"] for what in ("secrets", "volumes") for row in cluster.query(what))
+    return taken_names(teams.table, roles)
+
+
+def _check_account_is_free(table: AccessTable, team: AccessRule) -> None:
+    """The ids of the teams' accounts are hashes of their names, so two may be equal."""
+    account = team.users[0]
+    others = {user for rule in table.rules for user in rule.users if user.startswith(ACCOUNT_PREFIX)} - {account}
+    if account.startswith(ACCOUNT_PREFIX) and account_id(account) in map(account_id, others):
+        raise InvalidInput(f"--team: {account} would have the user id of another team; choose another name")
+
+
+def _add_rules(cluster: Connection, before: Teams, rules: Iterable[AccessRule], user: str, force: bool) -> None:
+    """Add `rules`, and turn the access table on."""
+    table = changed_table(before.table, rules, (), enforced=True)
     require_consent(find_orphans(cluster, Access(before.table), Access(table)), is_given=force)
     cluster.request(teams_request(before, replace(before, table=table)))
 
-    if unix_user == team:
-        tell(f"the new team's tasks run as the Unix user {team}. On hosts that lack it, run: useradd --system {team}")
-    if is_first:
-        for name in sorted(ask_key_holders(cluster) - {member}):
-            if not name.startswith(JOB_PRINCIPAL):
-                tell(f"warning: {name} is in no team, and can start nothing until: mesos-actor team add {team} {name}")
+    if not before.table.enforced:
+        programs = {row["name"] for row in cluster.query("keys") if row["kind"] in ("http", "sasl")}
+        for name in sorted(programs - people_in(table) - TRUSTED - {user}):
+            tell(f"warning: the secret of {name} has no rights until the teams file has a rule for {name}")
 
 
-def _has_only_ordinary_agents(cluster: Connection) -> bool:
+def _tell_of_new_team(cluster: Connection, rule: AccessRule) -> None:
+    team = rule.name.removeprefix(GROUP_PREFIX)
+    account = rule.users[0]
+    shown = "whoever runs each agent" if account == AGENT_USER else f"the Unix user {account}"
+    tell(f"{rule.members[0]} is a member of the new team {team}, whose tasks run as {shown}")
+
     agents = [row for row in cluster.query("agents") if row["state"] != "gone"]
-    return bool(agents) and all("root" in row.get("unenforced", ()) for row in agents)
-
-
-def warn_of_guest(cluster: Connection, user: str) -> None:
-    """Say what an invited user can do, unless a team confines the user."""
-    row = cluster.query("access")[0]
-    access = Access(msgspec.convert({"rules": row["rules"], "enforced": row["enforced"]}, AccessTable))
-    if access.has(user, "all"):
-        return
-
-    if not access.may_run_as(user, ""):
-        tell(f"{user} is in no team, and can start nothing until: mesos-actor team add TEAM {user}")
-    elif access.may_be_root(user):
-        remedy = "give the team a Unix user of its own" if access.enforced else "invite with --team TEAM"
-        reach = "as root wherever root runs the agent, and can then read and change every file there"
-        if _has_only_ordinary_agents(cluster):
-            reach = "as whoever runs each agent, and can read and change that account's files"
-            remedy = f"run the agents as root, and {remedy}"
-        tell(f"warning: {user} can run commands {reach}; to prevent that, {remedy}")
+    if account != AGENT_USER and agents and all("root" in row.get("unenforced", ()) for row in agents):
+        share = command("access", "set", rule.name, "--users", AGENT_USER)
+        tell(
+            "warning: only root can start a task as another user, so today's agents refuse this team's tasks. Run an "
+            f"agent as root, or let the team read and change all files of the agents' account: {share}"
+        )
 
 
 def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: bool) -> Iterator[Applied]:

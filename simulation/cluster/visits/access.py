@@ -90,7 +90,12 @@ async def invite_guest(operator: Terminal, step: workload.InviteGuest) -> None:
         return hashlib.sha256(f"{guest} {purpose}".encode()).hexdigest()
 
     token = digest_of("token")[:KEY_CHARS]
-    await _request(operator, Invite(operator.new_id(), token, guest, 1, INVITATION_MS, step.valid_ms))
+    invitation = Invite(operator.new_id(), token, guest, 1, INVITATION_MS, step.valid_ms)
+    if not (await operator.query("access"))[0]["enforced"]:
+        expect(not is_done(await operator.ask(invitation)), f"{guest} was invited, and there is no access table")
+        return
+
+    await _request(operator, invitation)
     holder = Terminal(operator.sim, INVITED_PRINCIPAL + key_id(token))
     await _request(holder, Join(holder.new_id(), digest_of("key")[:KEY_CHARS], "laptop"))
     second = await holder.ask(Join(holder.new_id(), digest_of("second key")[:KEY_CHARS], "laptop"))

@@ -41,7 +41,7 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
     assert not list(cluster.all_processes.home.iterdir())
     command = cluster.ok("invite", "agent").split()[1:]
     agent = cluster.spawn_cli(*command, "--work-dir", str(work_dir), "--resources", RESOURCES, env=UNSET)
-    command = cluster.ok("invite", "user", "ann").split()[1:]
+    command = cluster.ok("invite", "user", "ann", "--users", ":agent").split()[1:]
     assert laptop(*command).status == 0
     assert laptop(*command).status == 0
     assert "used already" in laptop(*command, "--context", "second").err
@@ -51,6 +51,7 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
     files = b"".join(path.read_bytes() for one in (work_dir, cluster.all_processes.home) for path in one.rglob("*.key"))
     assert load_keys(cluster.key_dir).secret not in files
 
+    cluster.ok("access", "set", "bob", "--users", ":agent", "--roles", "lab")
     (cluster.key_dir / "authorized/bob.pub").write_text(create_client_key(bob := tmp_path / "bob"))
     shutil.copy(cluster.key_dir / "cluster.pub", bob)
     as_bob = ("run", "--masters", cluster.masters, "--key-dir", str(bob), "--", "echo", "hello")

@@ -29,7 +29,7 @@ def check_homes(cluster: Cluster, alice: dict[str, str], bob: dict[str, str]) ->
 def test_a_team_from_its_invitations_until_a_member_leaves(cluster: Cluster) -> None:
     alice = invite(cluster, "alice")
     bob = invite(cluster, "bob")
-    assert problem_kinds(cluster) == ["users-run-as-root"]
+    assert problem_kinds(cluster) == []
     cluster.ok("access", "set", "@ads", "--members", "alice,bob", "--roles", "ads,lab", "--users", ":agent")
     assert problem_kinds(cluster) == ["users-run-as-root"]
     cluster.ok("access", "set", "@ads", "--users", UNIX_USER)

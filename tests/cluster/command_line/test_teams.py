@@ -138,10 +138,11 @@ def check_tls(cluster: Cluster) -> None:
     assert answers == [(200, True, False), (400, False, False)] * 2
 
 
-def check_keys_without_a_table(cluster: Cluster) -> None:
+def check_who_reads_the_key(cluster: Cluster) -> None:
     """Only the cluster's own tasks read its key. A client's nested calls use the client's key, from its secrets."""
     key = cluster.key_dir / "cluster.key"
     assert key.read_text() in cluster.ok("run", "--", "cat", str(key))
+    cluster.ok("access", "set", "nina", "--users", ":agent", "--roles", "*")
     (own := cluster.key_dir / "authorized" / "nina.pub").write_text(create_client_key(nina := cluster.key_dir / "nina"))
     shutil.copy(cluster.key_dir / "cluster.pub", nina)
     for name in ("client.key", "cluster.pub"):
@@ -160,7 +161,7 @@ def check_keys_without_a_table(cluster: Cluster) -> None:
 
 
 def test_three_teams_are_set_up_by_the_guide_and_kept_apart(teams: Cluster) -> None:
-    check_keys_without_a_table(teams)
+    check_who_reads_the_key(teams)
     follow_the_guide(teams)
     check_what_a_task_reaches(teams)
     if HAS_TLS:

@@ -1,9 +1,11 @@
-"""What a guest is told to be able to do, and what a member of two teams and her jobs' credentials can do."""
+"""Which account and role a guest gets, and what a member of two teams and her jobs' credentials can do."""
 
 from __future__ import annotations
 
 import json
 import os
+import pwd
+import re
 from pathlib import Path
 
 import pytest
@@ -15,20 +17,47 @@ pytestmark = pytest.mark.slow
 OTHER_USER = "daemon"
 
 
-def test_an_invitation_says_what_the_guest_can_do(cluster: Cluster) -> None:
-    account = "as root" if os.geteuid() == 0 else "as whoever runs each agent"
-    assert f"bob can run commands {account}" in cluster.cli("invite", "user", "bob").err
-    assert "cannot be a team's Unix user" in cluster.cli("invite", "user", "ann", "--team", "root").err
+def test_an_invitation_hands_out_nobodys_account(cluster: Cluster) -> None:
+    """Each guest is named like an account that every host has."""
+    guests = {"root": invite(cluster, "root"), "ann": invite(cluster, "ann", "--team", UNIX_USER)}
+    accounts = {"root": "mesos-team-root", "ann": f"mesos-team-{UNIX_USER}"}
+    user_ids = set()
+    for name, env in guests.items():
+        ended = cluster.cli("run", "--shell", "--", "touch ~/x && id -un && id -u && id -G", env=env)
+        if os.geteuid() != 0:
+            assert ended.status != 0 and "only an agent run by root" in ended.err, ended
+        elif can_have_members():
+            account, user_id, group_ids = ended.out.splitlines()
+            assert account == accounts[name]
+            assert group_ids == user_id
+            user_ids.add(int(user_id))
+    assert user_ids.isdisjoint(entry.pw_uid for entry in pwd.getpwall())
+    assert len(user_ids) == (2 if can_have_members() else 0)
 
-    invited = cluster.cli("invite", "user", "ann", "--team", UNIX_USER)
-    assert "bob is in no team" in invited.err
-    assert ("ann can run commands" in invited.err) is (os.geteuid() != 0)
-    assert "eve is in no team, and can start nothing" in cluster.cli("invite", "user", "eve").err
+    assert "must stay on" in cluster.cli("access", "off").err
+    file = cluster.write_file("teams.toml", "enforced = false\n" + cluster.ok("team", "show"))
+    assert "must stay on" in cluster.cli("apply", "--force", file).err
 
-    ann = {"MESOS_ACTOR_KEY_DIR": str(cluster.directory / "keys-of-ann")}
-    assert cluster.cli(*invited.out.split()[1:], env=ann).status == 0
-    if can_have_members():
-        assert cluster.cli("run", "--", "id", "-un", env=ann).out.strip() == UNIX_USER
+
+def test_a_guest_gets_a_shared_account_only_by_its_name(cluster: Cluster) -> None:
+    friend = invite(cluster, "friend", "--users", ":agent")
+    assert cluster.cli("run", "--", "id", "-u", env=friend).out.strip() == str(os.geteuid())
+    assert "1 user can run tasks as" in cluster.cli("status").out
+    assert "is for a new team" in cluster.cli("invite", "user", "friend", "--users", "daemon").err
+
+
+def test_a_guests_own_team_has_nobodys_role_and_yields_to_a_shared_team(cluster: Cluster) -> None:
+    cluster.ok("access", "set", "@lab", "--members", "carol", "--roles", "lab", "--users", UNIX_USER)
+    for name in ("lab", "Ann.Lee@example.org"):
+        role = cluster.cli("access", "role", env=invite(cluster, name)).out.strip()
+        assert re.fullmatch(r"(lab|ann_lee_exam)-[0-9a-f]{6}", role)
+
+    ann = invite(cluster, "ann")
+    assert cluster.cli("access", "role", env=ann).out.strip() == "ann"
+    cluster.ok("team", "add", "lab", "ann")
+    assert cluster.cli("access", "role", env=ann).out.strip() == "lab"
+    cluster.ok("team", "remove", "ann")
+    assert "[teams.ann]" not in cluster.ok("team", "show")
 
 
 @pytest.mark.skipif(not can_have_members(), reason="needs root")

@@ -34,9 +34,12 @@ def oom_score_adj(pid: int) -> str:
 
 def test_a_cron_run_outlives_its_client_and_the_leader(three: Masters, tmp_path: Path) -> None:
     three.form()
-    three.start_agent()
-    line = f"wc -c < data >> {tmp_path}/ran; {gate(tmp_path / 'go')}"
+    (shared := tmp_path / "shared").mkdir()
+    three.start_agent("h1", "--volume-roots", str(shared))
+    three.ok("access", "set", "ann", "--users", ":agent", "--roles", "*")
+    line = f"wc -c < data >> {shared}/ran; {gate(shared / 'go')}"
     task = {"name": "t", "shell": line, "files": [{"name": "data", "data": "AAAA" * 150_000}]}  # two chunks
+    task["container"] = {"volumes": [f"{shared}:{shared}"]}  # a member's task has a /tmp of its own
     spec = {"name": "leap", "schedule": "0 0 29 2 *", "time_zone": "Asia/Tokyo", "task": [task]}
     three.ok("cron", "apply", "--key-dir", str(tmp_path / "ann"), three.write_file("leap.json", json.dumps(spec)))
     assert "job leap (" in three.ok("why", "--timeout", "60", "leap")
@@ -46,10 +49,10 @@ def test_a_cron_run_outlives_its_client_and_the_leader(three: Masters, tmp_path:
     until(lambda: "1000" in map(oom_score_adj, three.pids_with("apps.daemon.schedulers")), "the OOM score is raised")
 
     three.kill(leader)
-    (tmp_path / "go").touch()
+    (shared / "go").touch()
 
     assert three.ok("wait", "--timeout", "60", batch) == f"{batch} finished\n"
     assert [run["framework_id"] for run in three.json("cron", "history", "--timeout", "60", "leap")] == [batch]
-    assert (tmp_path / "ran").read_text().split() == ["450000"]
+    assert (shared / "ran").read_text().split() == ["450000"]
     assert {row["principal"] for row in three.rows("frameworks")} == {"ann"}
     until(lambda: not any(map(is_alive, schedulers)), "the old leader's scheduler processes have exited")

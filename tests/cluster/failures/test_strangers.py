@@ -178,6 +178,7 @@ def test_a_user_with_a_key_of_their_own_may_work_and_is_named(bare: Cluster, tmp
     bare.start_agent()
     mine = ("--key-dir", str(tmp_path / "alice"))
     unknown = bare.cli("status", *UNTIL_REFUSED, *mine)
+    bare.ok("access", "set", "alice", "--users", ":agent", "--roles", "lab")
     (keys / "authorized" / "alice.pub").write_text(public)
     ended = bare.cli("run", *mine, "--", "echo", "by alice")
 

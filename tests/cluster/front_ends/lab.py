@@ -57,9 +57,9 @@ class Lab:
             resources = f"cpus:4;mem:4096;disk:4096;gpus:1;licence:1;ports:[{port}-{port + 19}]"
             cluster.start_agent(name, *roots, "--attributes", f"gpu:{card}", resources=resources)
 
-        member_env = invite(cluster, "alice")
         users = f"{UNIX_USER},daemon"
         cluster.ok("access", "set", "@ads", "--members", "alice", "--roles", "ads,ads/web,ads/short", "--users", users)
+        member_env = invite(cluster, "alice")
         for name, value in (("login", "ann:secret"), ("token", "sesame")):
             command = [*MESOS_ACTOR, "secret", "set", name, "--role", "ads"]
             subprocess.run(command, input=value, text=True, env=cluster.environment(), check=True)

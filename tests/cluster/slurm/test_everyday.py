@@ -45,10 +45,10 @@ def run(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterato
         env["PATH"] = f"{directory}/bin:{Path(sys.executable).parent}:{env['PATH']}"
         env["INBOX"] = str(directory / "inbox")
         env["OPERATOR"] = f"env {KEYS}={env[KEYS]}"
+        unix_user = UNIX_USER if can_have_members() else ":agent"
+        cluster.ok("access", "set", "@ads", "--members", "alice,bob", "--roles", "ads", "--users", unix_user)
         env["BOB"] = f"env {KEYS}={invite(cluster, 'bob')[KEYS]}"
         env |= invite(cluster, "alice")
-        if can_have_members():
-            cluster.ok("access", "set", "@ads", "--members", "alice,bob", "--roles", "ads", "--users", UNIX_USER)
         yield run_script
     finally:
         cluster.close()

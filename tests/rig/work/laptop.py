@@ -53,6 +53,7 @@ class Laptop:
         self._requests.touch()
 
         host = premises.add_host("laptop")
+        premises.operator.run("mesos-actor access set ada --users :agent --rights all")
         host.run(*shlex.split(premises.operator.run("mesos-actor invite user ada")))
         shutil.copy(PROGRAMS / "laptop.py", host.disk)  # so that no agent can import it
         variables = (f"RIG_SHARED={premises.shared}", "PYTHONFAULTHANDLER=1")

@@ -72,3 +72,10 @@ def task_of(sim: SimCluster, role: str) -> Any:
     return next(
         task for one in sim.leader.cluster.frameworks.values() for task in one.tasks.values() if task.role == role
     )
+
+
+def admit(sim: SimCluster, user: str) -> None:
+    """Turn the access table on, as an invitation needs, with a rule that lets `user` run tasks."""
+    sim.until(lambda: any(master.leads for master in sim.masters))
+    request = ChangeAccess(OperationId(f"admit {user}"), (rule(user, users=":agent", roles="*"),))
+    assert ask(sim, "cluster", request).ok

@@ -20,7 +20,7 @@ from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
 from tests.protocol.access_rules import rule
 from tests.repetitions import thorough
-from tests.simulation.cluster.team_scene import ask, rows
+from tests.simulation.cluster.team_scene import admit, ask, rows
 
 HOUR_MS = 3_600_000
 TOKEN = "t" * 40
@@ -33,6 +33,7 @@ def key(number: int) -> str:
 
 def invited(user: str = "ann", uses: int = 1, valid_ms: int = HOUR_MS, masters: int = 1, seed: int = 0) -> SimCluster:
     sim = cluster(agents=0, masters=masters, seed=seed)
+    admit(sim, "ann")
     request = sim.clients.ask(lambda name: Invite(name, TOKEN, user, uses, valid_ms))
     sim.until(lambda: sim.clients.answer(request) is not None)
     return sim
@@ -110,6 +111,7 @@ def test_the_invariant_finds_a_registry_that_leaves_the_counting_to_the_leader(m
 def test_agents_learn_of_keys_if_any_one_message_is_lost(link: tuple[str, str], nth: int) -> None:
     sim = cluster(1, plan=Plan({(*link, nth): ()}), agent={"has_keys": True})
     sim.run(15)
+    admit(sim, "ann")
     before = sim.agents[0].actor.keys.digest
 
     sim.clients.ask(lambda name: Invite(name, TOKEN, "ann", 1, HOUR_MS))

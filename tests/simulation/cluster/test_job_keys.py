@@ -10,13 +10,14 @@ from mesos_actor.protocol.messages.access import Invite, Join, RevokeKeys
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import submit
-from tests.simulation.cluster.team_scene import ID, ask
+from tests.simulation.cluster.team_scene import ID, admit, ask
 
 
 @pytest.mark.parametrize("is_revoked", [False, True])
 def test_the_life_of_a_key(is_revoked: bool) -> None:
     sim = cluster(agents=1, masters=3)
     sim.run(3)
+    admit(sim, "ann")
     assert ask(sim, "cluster", Invite(ID, public="i" * 40, user="ann", uses=1, valid_ms=60_000)).ok
     assert ask(sim, f"invited:{key_id('i' * 40)}", Join(ID, public="a" * 40, hostname="h")).ok
     group = {"name": "t", "command": ["sleep", "4"], "instances": 50, "max_running": 1, "credential": True}

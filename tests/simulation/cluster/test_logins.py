@@ -22,7 +22,7 @@ from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import submit
 from tests.features.jobs.restoring import export, restore
-from tests.simulation.cluster.team_scene import ask, rows
+from tests.simulation.cluster.team_scene import admit, ask, rows
 
 pytestmark = pytest.mark.slow
 ANN = Principal("ann")
@@ -34,6 +34,7 @@ def new_id(sim: SimCluster) -> OperationId:
 
 def join(sim: SimCluster, user: str, key_valid_ms: int = 0) -> str:
     """Return the id of the user's new key, or the text of the refusal."""
+    admit(sim, user)
     token = new_id(sim).ljust(40, "t")
     public = new_id(sim).ljust(40, "k")
     assert ask(sim, "cluster", Invite(new_id(sim), token, user, 1, 60_000, key_valid_ms)).ok

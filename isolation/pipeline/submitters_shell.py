@@ -68,10 +68,18 @@ def _zone_files(zone: str) -> dict[str, str]:
 def raised_limits(shell: Shell) -> dict[str, tuple[int, int]]:
     """Return the limits in which the submitter's are higher than a task's, as far as the hard ones allow. A laptop's
     low limits are not meant for the cluster's work."""
+    return _raised_limits(tuple(map(shell.limits.get, own_process.LIMITS)))
+
+
+@lru_cache(32)
+def _raised_limits(submitters: tuple[int | None, ...]) -> dict[str, tuple[int, int]]:
+    """Each task of a sweep has the same."""
     raised = {}
-    for name in shell.limits.keys() & own_process.LIMITS:
+    for name, wanted in zip(own_process.LIMITS, submitters, strict=True):
+        if wanted is None:
+            continue
         soft, hard = own_process.limit(name)
-        allowed = min(hard, shell.limits[name], key=amount)
+        allowed = min(hard, wanted, key=amount)
         if amount(allowed) > amount(soft):
             raised[name.lower()] = (allowed, hard)
     return raised

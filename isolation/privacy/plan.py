@@ -29,8 +29,9 @@ from mesos_actor.isolation.pipeline.paths import RESOLVER, TEMPORARY, directory_
 from mesos_actor.isolation.pipeline.submitters_shell import STUBS
 from mesos_actor.isolation.privacy.probe import can_mirror_ids
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
-from mesos_actor.protocol import environment
+from mesos_actor.protocol import environment, passed_variables
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.validation import capabilities
 
 _EMPTY_MOUNT_POINTS = ("/proc/sys/fs/binfmt_misc", "/proc/fs/nfsd")
@@ -152,7 +153,9 @@ def with_privacy(
     env = dict(added.env)
     kept = [sandbox, *filter(None, [env.get(STUBS)])]
     own = ""
-    if launch.secrets:
+    if len(launch.secrets) == 1 and _is_only_for_variables(launch.secrets[0].name, launch.command):
+        SecretFiles(work_dir).write_for_agent(launch.container_id, launch.secrets[0])
+    elif launch.secrets:
         own = str(_write_secrets(SecretFiles(work_dir), launch, confine, user_id))
         kept.append(own)
         env[environment.SECRETS] = SECRETS_INSIDE if launch.command.image else own
@@ -189,11 +192,15 @@ def with_privacy(
     return replace(added, env=env, chdir=chdir, confine=confine)
 
 
+def _is_only_for_variables(secret: str, command: Command) -> bool:
+    return secret.startswith(passed_variables.PREFIX) and not command.secret_uses
+
+
 def _hiding(hidden: Sequence[Hidden], work_dir: Path, sandbox: str, kept: Sequence[str], home: str) -> dict[str, Any]:
     """The fields that cover all of the agent's directories but `kept` and `home`. File modes would not do: a task owns
     its sandbox and its volumes, and a plain `tar x` opens them to everybody."""
     # An operator may have replaced these directories with links that lead out of the work directory.
-    parents = [sandbox.rsplit("/", 2)[0], str(SecretFiles(work_dir).directory())]
+    parents = [sandbox.rsplit("/", 2)[0], SecretFiles(work_dir).directory()]
     if home:
         parents.append(home.rpartition("/")[0])
         kept = [*kept, home]

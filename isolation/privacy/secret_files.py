@@ -1,15 +1,19 @@
 """The files of tasks' secrets, in a file system that is kept in memory.
 
 `<work_dir>/secrets` links to the agent's directory there. It has a random name, so that no task can create it first.
-Each container has a directory in it, which only the container's user can read.
+Each container has a directory in it, which only the container's user can read. A container whose only secret is its
+submitter's variables has a file instead, which only the agent reads, for sessions. That saves each typed command a
+directory and a mount.
 
 `PrivacyCleanup` decides which launches are private, and removes their secrets when the agent forgets them.
 """
 
+# ruff: noqa: PTH108, PTH115
 from __future__ import annotations
 
 import contextlib
 import os
+import stat
 import tempfile
 import threading
 from collections.abc import Iterable
@@ -40,30 +44,38 @@ class SecretFiles:
     """Stores the secrets of one agent's containers as files in memory. Thread-safe. Every method raises OSError."""
 
     def __init__(self, work_dir: Path) -> None:
-        self._link = work_dir / "secrets"
+        self._link = f"{work_dir}/secrets"  # no Path: it would cost each typed command more than its file
 
-    def _existing(self) -> Path | None:
+    def _existing(self) -> str | None:
         """The agent's directory; None if a reboot has removed it, even if another user has taken its name since."""
         with contextlib.suppress(FileNotFoundError):
-            path = self._link.readlink()
-            if path.lstat().st_uid == os.geteuid():
+            path = os.readlink(self._link)
+            if os.lstat(path).st_uid == os.geteuid():
                 return path
         return None
 
-    def directory(self) -> Path:
+    def directory(self) -> str:
         """Return the agent's directory, after creating it if needed."""
         with _LOCK:
             path = self._existing()
             if path is None:
-                path = Path(tempfile.mkdtemp(prefix="mesos-actor-secrets-", dir=MEMORY_DIRECTORY))
-                path.chmod(0o711)
-                self._link.unlink(missing_ok=True)
-                self._link.symlink_to(path)
+                path = tempfile.mkdtemp(prefix="mesos-actor-secrets-", dir=MEMORY_DIRECTORY)
+                Path(path).chmod(0o711)
+                Path(self._link).unlink(missing_ok=True)
+                Path(self._link).symlink_to(path)
             return path
+
+    def _path(self, container_id: ContainerId) -> str:
+        return f"{self.directory()}/{directory_name('container_id', container_id)}"
+
+    def write_for_agent(self, container_id: ContainerId, secret: SecretValue) -> None:
+        """Store a container's only secret, which it needs no file for. Also raises InvalidInput."""
+        with open(os.open(self._path(container_id), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+            file.write(secret.data)
 
     def write(self, container_id: ContainerId, secrets: Iterable[SecretValue], user_id: int) -> Path:
         """Store a container's secrets for its user, and return their directory. Also raises InvalidInput."""
-        own = self.directory() / directory_name("container_id", container_id)
+        own = Path(self._path(container_id))
         remove_all(own)  # left by an agent that died before the launch
         own.mkdir(mode=0o700)
 
@@ -94,7 +106,11 @@ class SecretFiles:
     def read(self, container_id: ContainerId, names: Iterable[str]) -> tuple[SecretValue, ...]:
         """Return secrets of a container. Its user may have replaced the files, so only its own are read."""
         found = []
-        with closed_after(os.open(self.directory() / directory_name("container_id", container_id), os.O_PATH)) as own:
+        with closed_after(os.open(self._path(container_id), os.O_RDONLY)) as own:
+            if stat.S_ISREG(os.fstat(own).st_mode):
+                (name,) = names
+                return (SecretValue(name, os.read(own, MAX_SECRET_BYTES)),)
+
             owner = os.fstat(own).st_uid
             folder = "."
             if owner == 0 and os.access(f"{_FOR_ALL_USERS}/", os.F_OK, dir_fd=own):
@@ -110,13 +126,19 @@ class SecretFiles:
 
     def remove(self, container_id: ContainerId) -> None:
         """Remove a container's secrets, if it has any."""
-        if (directory := self._existing()) is not None:
-            remove_all(directory / directory_name("container_id", container_id))
+        if (directory := self._existing()) is None:
+            return
+
+        path = f"{directory}/{directory_name('container_id', container_id)}"
+        try:
+            os.unlink(path)
+        except (IsADirectoryError, FileNotFoundError):
+            remove_all(Path(path))
 
     def containers(self) -> list[ContainerId]:
         """The containers that have secrets here."""
         directory = self._existing()
-        return [] if directory is None else [ContainerId(path.name) for path in directory.iterdir()]
+        return [] if directory is None else [ContainerId(path.name) for path in Path(directory).iterdir()]
 
 
 class PrivacyCleanup:

@@ -1,7 +1,7 @@
 """The encoding of the submitter's environment variables, which a typed command, `--env NAME` or `sbatch` passes on.
 
 They are one secret, whose name begins with `PREFIX`. Unlike a role's secrets, it serves only whoever has set it, and
-the leader deletes it when the framework whose `SECRET_LABEL` names it has ended.
+the leader deletes it when the framework whose `SECRET_LABEL` names it has ended; see `KEPT_LABEL`.
 """
 
 from __future__ import annotations
@@ -15,6 +15,10 @@ PREFIX = "passed-variables."
 """The prefix of the name of a secret that holds passed environment variables."""
 SECRET_LABEL = "passed-variables-secret"
 """The label in which a framework names the secret with its passed environment variables."""
+KEPT_LABEL = "passed-variables-kept"
+"""The label of a framework whose variables stay for a while if it does not finish, so that it can be run again."""
+KEPT_AFTER_FAILURE_S = 300
+"""For how long they then serve a new framework: Slurm's MinJobAge."""
 NAMES_LABEL = "passed-variables"
 """The label with the passed variables' names, for `submit --again`. They are joined by `=`, which no name contains."""
 SHELL_LABEL = "passed-shell"

@@ -20,7 +20,7 @@ from mesos_actor.protocol.messages.registry import (
     SetSecret,
     UpdateFramework,
 )
-from mesos_actor.protocol.passed_variables import SECRET_LABEL, is_passed
+from mesos_actor.protocol.passed_variables import KEPT_AFTER_FAILURE_S, KEPT_LABEL, SECRET_LABEL, is_passed
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.secrets import secrets_error
 
@@ -36,6 +36,9 @@ SWEEP_US = 5 * SECOND_US
 """The interval between sweeps for passed variables whose job has ended or never came."""
 UNCLAIMED_US = 600 * SECOND_US
 """How long passed variables wait for their job to be submitted."""
+KEPT_US = (KEPT_AFTER_FAILURE_S + 30) * SECOND_US
+"""How long passed variables outlast a job with KEPT_LABEL. A submission that was begun in time may still be on its way.
+"""
 
 
 def _name(record: SecretRecord) -> str:
@@ -160,6 +163,8 @@ class Secrets(TermPart):
             # The removal of a large framework takes many turns.
             if any(claimant in self.cluster.frameworks and claimant != ending_id for claimant in claimants):
                 del self._unclaimed[path]
+            elif any(self._may_run_again(claimant, ctx.now_us) for claimant in claimants):
+                continue
             elif claimants or ctx.now_us > record.since_us + UNCLAIMED_US:
                 obsolete.append(path)
 
@@ -167,6 +172,12 @@ class Secrets(TermPart):
             self.registry.propose(ctx, ("sweep", path), SetSecret(path, b""))
         if self._unclaimed:
             self.timers.arm(ctx, "passed-variables", SWEEP_US)
+
+    def _may_run_again(self, framework_id: FrameworkId, now_us: int) -> bool:
+        ended = self.cluster.removed.get(framework_id)
+        if ended is None:  # it is being removed
+            return KEPT_LABEL in self.cluster.frameworks[framework_id].info.labels
+        return KEPT_LABEL in ended.info.labels and ended.outcome != "finished" and now_us < ended.since_us + KEPT_US
 
     def _claimants(self, record: SecretRecord) -> list[FrameworkId]:
         """Return the live and removed frameworks of the secret's owner that name it."""

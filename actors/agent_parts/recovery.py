@@ -248,8 +248,9 @@ class Recovery:
 def _sandbox(container_id: ContainerId, entry: TaskRun | Executor) -> KnownSandbox:
     command = entry.task.command if isinstance(entry, TaskRun) else entry.info.command
     resources = entry.task.resources if isinstance(entry, TaskRun) else entry.info.resources
-    output = OutputLimit() if command is None else command.output
-    return KnownSandbox(container_id, entry.framework_id, output, resources)
+    if command is None:
+        return KnownSandbox(container_id, entry.framework_id, OutputLimit(), resources)
+    return KnownSandbox(container_id, entry.framework_id, command.output, resources, command.results)
 
 
 def _has_started(stream: Stream) -> bool:

@@ -6,7 +6,7 @@ rate, within ten seconds. Rotation (files.py) runs on separate threads. If the l
 sandbox is removed unless it has other files (empty_sandboxes.py).
 
 No checks run while the agent is down, although containers keep running; they resume immediately on restart. Between
-checks, output is limited only by the disk.
+checks, output is limited only by the disk. So is a stream that the task declares as a result, which is never rotated.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.senders import Sender, may_send
-from mesos_actor.protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit
+from mesos_actor.protocol.validation.output_limit import LEAST_FILE_BYTES, output_limit, whole_streams
 
 FIRST_LOOK_S = 1.0
 """The delay between a launch and the first check of the container's output."""
@@ -85,6 +85,8 @@ class _Watched(msgspec.Struct, eq=False):
     looked_s: float
     stands_alone: bool
     """Whether it is known to be in no group, whose other members may need its sandbox."""
+    whole: tuple[str, ...] = ()
+    """The streams that are results."""
     reader: AttachedReader | None = None
     sandbox: str = ""
     limit: OutputLimit | None = None
@@ -139,10 +141,14 @@ class OutputWatch:
             now_s = self._schedule.now_s()
             asked = (container.framework_id, output, container.resources)
             stands_alone = isinstance(container, LaunchContainer) and not container.group_container
-            watched = self._watched[container.container_id] = _Watched(asked, now_s, stands_alone)
+            results = container.results if isinstance(container, KnownSandbox) else container.command.results
+            whole = whole_streams(results) if results else ()
+            watched = self._watched[container.container_id] = _Watched(asked, now_s, stands_alone, whole)
             if output.is_attached:
                 limit = replace(self._limit_of(watched), is_attached=True)
                 watched.reader = AttachedReader(limit, is_recovered=isinstance(container, KnownSandbox))
+                if whole:  # no rotation would make space for a waiting task
+                    watched.reader.release()
             self._look_at(container.container_id, now_s + delay_s)
 
     def _limit_of(self, watched: _Watched) -> OutputLimit:
@@ -189,10 +195,11 @@ class OutputWatch:
         took_s, looks = found
         now_s = self._schedule.now_s()
         self._not_before_s = now_s + LOOKING_SHARE * took_s
-        for container_id, watched, sizes in looks:
+        for container_id, watched, all_sizes in looks:
+            sizes = tuple(0 if name in watched.whole else size for name, size in zip(STREAMS, all_sizes, strict=True))
             if watched.ended_s is not None and max(sizes) <= LEAST_FILE_BYTES:
                 del self._watched[container_id]
-                if sizes == NOTHING and watched.stands_alone and watched.sandbox:
+                if all_sizes == NOTHING and watched.stands_alone and watched.sandbox:
                     self._sweep_soon(watched.sandbox)
                 continue
             if watched.reader is not None and not self._can_rotate:
@@ -259,7 +266,8 @@ class OutputWatch:
             watched.looked_s = now_s
             self._look_at(container_id, now_s + (LOOK_MOST_S if problem else _pause_s(limit.file_bytes, watched.pace)))
 
-        self._schedule.on_thread(lambda: _rotated(watched.sandbox, limit, watched.reader), then)
+        streams = [stream for stream in STREAMS if stream not in watched.whole]
+        self._schedule.on_thread(lambda: _rotated(watched.sandbox, streams, limit, watched.reader), then)
 
     def _give_up(self, error: CannotCut) -> None:
         """Disable rotation for all containers, since their sandboxes share one file system."""
@@ -299,7 +307,7 @@ def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple
     return time.thread_time() - began_s, found
 
 
-def _rotated(path: str, limit: OutputLimit, reader: AttachedReader | None) -> str | CannotCut:
+def _rotated(path: str, streams: list[str], limit: OutputLimit, reader: AttachedReader | None) -> str | CannotCut:
     """Rotate a sandbox's output if needed. Returns the error; empty on success."""
     try:
         sandbox = open_sandbox(path)
@@ -307,7 +315,7 @@ def _rotated(path: str, limit: OutputLimit, reader: AttachedReader | None) -> st
         return ""  # the sandbox was garbage-collected
     stream = ""
     try:
-        for stream in STREAMS:
+        for stream in streams:
             if reader is None:
                 OutputFiles(sandbox, stream).rotate(limit.file_bytes, limit.files)
             else:

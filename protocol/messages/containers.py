@@ -177,6 +177,8 @@ class KnownSandbox(Value, frozen=True):
     framework_id: FrameworkId
     output: OutputLimit = OutputLimit()
     resources: Resources = Resources()
+    results: tuple[str, ...] = ()
+    """As in its Command."""
 
 
 class RecoverContainers(Message, frozen=True):

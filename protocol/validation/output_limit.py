@@ -5,6 +5,9 @@ Source: Kubernetes' containerLogMaxSize and containerLogMaxFiles (10 MiB, 5); Me
 
 from __future__ import annotations
 
+import posixpath
+from collections.abc import Iterable
+
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import OutputLimit
 from mesos_actor.protocol.resources.text import shown
@@ -69,6 +72,12 @@ def output_limit(task: OutputLimit, agent: OutputLimit, volume_bytes: int, disk_
     if disk_bytes:
         size = min(size, max(LEAST_FILE_BYTES, disk_bytes // (SHARE_OF_REQUEST * files)))
     return OutputLimit(size, files)
+
+
+def whole_streams(results: Iterable[str]) -> tuple[str, ...]:
+    """Return the streams that are among a command's declared `results`, and so are never rotated."""
+    paths = {posixpath.normpath(path) for path in results}
+    return tuple(stream for stream in ("stdout", "stderr") if stream in paths or "." in paths)
 
 
 def head_of(beginning: bytes) -> bytes:

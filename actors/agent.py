@@ -143,11 +143,19 @@ END_POLLS = 120
 
 class ResultKeeper(Protocol):
     """The interface of the agent's extension that saves tasks' results when the host is vacated (it answers Vacate). It
-    knows the sandboxes whose declared files the masters' store lacks, and which of these no user has fetched either.
+    knows the sandboxes whose results the masters' store lacks, and those whose declared files no user has fetched.
     """
 
     def unsaved(self) -> Collection[ContainerId]: ...
     def unfetched(self) -> Mapping[ContainerId, FrameworkId]: ...
+    def is_unfetched(self, name: ContainerId) -> bool: ...
+
+    def jobs(self) -> set[FrameworkId]:
+        """Return the jobs of which it remembers sandboxes."""
+        ...
+
+    def forget_jobs(self, ctx: Context, jobs: Collection[FrameworkId]) -> None:
+        """Forget the jobs that have no sandbox left."""
 
 
 class Agent(Actor):
@@ -184,7 +192,7 @@ class Agent(Actor):
         )
         self.syncs = FileSyncs(settings.boot_id, self.registration, self.resources, self.conditions)
         self.gpu_use = GpuUse(settings, self.registration, self.streams, self.workload)
-        self.requests = ClientRequests(self.workload, self.gpu_use, settings.gc_delay_ms)
+        self.requests = ClientRequests(self.workload, self.gpu_use, settings.gc_delay_ms, self._is_unfetched)
         self.executors = Executors(
             settings, self.registration, self.reports, self.workload, self.resources, self.syncs, self.requests
         )
@@ -222,7 +230,7 @@ class Agent(Actor):
             settings,
             self.workload,
             self.conditions,
-            self._forget_sandboxes,
+            self._on_space_made,
             self.tasks.on_launch_failed,
             self._unfetched_results,
         )
@@ -641,6 +649,9 @@ class Agent(Actor):
     def _unfetched_jobs(self) -> set[FrameworkId]:
         return set() if self._keeper is None else set(self._keeper.unfetched().values())
 
+    def _is_unfetched(self, name: ContainerId) -> bool:
+        return self._keeper is not None and self._keeper.is_unfetched(name)
+
     def _unfetched_results(self) -> tuple[ContainerId, ...]:
         return () if self._keeper is None else tuple(self._keeper.unfetched())
 
@@ -648,10 +659,17 @@ class Agent(Actor):
     def on_garbage_collected(self, ctx: Context, _sender: Address, message: GarbageCollected) -> None:
         self.workload.counters.path_removals_failed += message.failed
         self.workload.counters.path_removals_pending = message.pending
-        self._forget_sandboxes(ctx, message.removed)
+        self.forget_sandboxes(ctx, message.removed)
         self.workload.owners.forget(ctx, message.vanished)
+        if self._keeper is not None:
+            self._keeper.forget_jobs(ctx, message.vanished)
+        self._parts.emit("garbage_collected", ctx, message)
 
-    def _forget_sandboxes(self, ctx: Context, removed: tuple[ContainerId, ...]) -> None:
+    def _on_space_made(self, ctx: Context, removed: tuple[ContainerId, ...]) -> None:
+        self._parts.emit("space_made", ctx, removed)
+        self.forget_sandboxes(ctx, removed)
+
+    def forget_sandboxes(self, ctx: Context, removed: tuple[ContainerId, ...]) -> None:
         if removed:
             self.workload.counters.path_removals_succeeded += len(removed)
             delete_ended(ctx, self.workload.ended.forget(removed))
@@ -662,9 +680,11 @@ class Agent(Actor):
     def on_gc_timer(self, ctx: Context, _rest: str) -> None:
         """Collect the sandboxes whose time is over."""
         in_use = self.workload.sandboxes_in_use()
-        owned = self.workload.owners.frameworks()
+        known = set(self.workload.owners.frameworks())
+        if self._keeper is not None:
+            known |= self._keeper.jobs()
         max_age_ms = self.uptime.sandbox_max_age_ms(ctx)
-        ctx.send(SANDBOX, CollectGarbage(max_age_ms, in_use, owned, self._unfetched_results()))
+        ctx.send(SANDBOX, CollectGarbage(max_age_ms, in_use, tuple(sorted(known)), self._unfetched_results()))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

@@ -115,7 +115,8 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_backups: int = 7
     """How many daily backups are kept in `backup_dir`."""
     results_max_age_ms: int = 7 * 24 * 3600 * 1000
-    """How long the masters keep the output files and logs that leaving hosts have saved."""
+    """How long the masters keep the files and logs that leaving hosts have saved. Unfetched output files stay
+    longer."""
     results_max_bytes: int = 10 << 30
     """Limit on saved output files, logs and workdirs, on each master; a team may take half. A leaving host whose files
     do not fit is not removed."""
@@ -194,7 +195,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """The first retry interval of an unacknowledged update, then doubled (Mesos: 10 s)."""
     update_retry_max_ms: int = 600_000
     gc_delay_ms: int = 7 * 24 * 3600 * 1000
-    """How long a sandbox stays after its task has ended. Only a full disk ends this time early."""
+    """How long a sandbox stays after its task has ended. Only a full disk ends this time early. A sandbox with
+    unfetched output files stays longer."""
     gc_interval_ms: int = 60_000
     max_tasks: int = 100_000
     max_completed_tasks: int = 1_000

@@ -14,6 +14,7 @@ from mesos_actor.features.jobs.hosting.sampling import Sampling
 from mesos_actor.features.jobs.hosting.takeover import Takeovers
 from mesos_actor.features.pools.autoscaler import Autoscaler
 from mesos_actor.features.results.access import ResultsAccess
+from mesos_actor.features.results.reminders import Reminders
 from mesos_actor.features.results.workdirs import Workdirs
 from mesos_actor.features.slurm.query import JobQuery
 from mesos_actor.features.slurm.trial import TrialQuery
@@ -30,6 +31,7 @@ MASTER_EXTENSIONS: tuple[type, ...] = (
     EditRelay,
     Autoscaler,
     ResultsAccess,
+    Reminders,
     Workdirs,
     OutdatedExecutors,
     Recorder,

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from mesos_actor.isolation.checkpoint_links import find_link
 from mesos_actor.isolation.curve_files import CurveFiles
 from mesos_actor.isolation.directory_pages import DirectoryPages
+from mesos_actor.isolation.disk.results import keep_results
 from mesos_actor.isolation.empty_sandboxes import find_tombstone
 from mesos_actor.isolation.host_paths.owner_names import owner_names
 from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
@@ -52,6 +53,7 @@ from mesos_actor.protocol.messages.containers import (
     MakeRoom,
     ReadFile,
     RemovalsFound,
+    RemoveSandboxes,
 )
 from mesos_actor.protocol.messages.values import DirectoryEntry
 from mesos_actor.protocol.ports import Outlet
@@ -182,7 +184,7 @@ MAX_PATH_BYTES = 4_096
 MAX_WARNING_BYTES = 2_000
 """The most bytes of a task's warnings that a reply includes."""
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (ReadFile, ListFiles, FindRemovals, CollectGarbage, MakeRoom, AddSamples), Sender.PORT
+    (ReadFile, ListFiles, FindRemovals, CollectGarbage, MakeRoom, RemoveSandboxes, AddSamples), Sender.PORT
 )
 """The messages that this port accepts. Only the agent may send requests, because it authorizes reads."""
 
@@ -344,6 +346,9 @@ class FileSandbox:
         elif isinstance(message, MakeRoom):
             self._collector.hurry.set()
             self._threads.run(partial(self._collector.make_space, message), partial(self._report, [sender]))
+        elif isinstance(message, RemoveSandboxes):
+            self._collector.hurry.set()
+            self._threads.run(partial(self._collector.remove_job, message), partial(self._report, [sender]))
 
     def close(self) -> None:
         """Stop deleting after the current file."""
@@ -407,6 +412,8 @@ class FileSandbox:
                 return FileList(message.operation_id, error=str(error))
 
             listing = list_files(sandbox, message)
+            if message.only_results:
+                listing = keep_results(sandbox, message.path, listing)
             if self._is_readable(sandbox):  # asked afterwards, since a removal may have begun during the listing
                 return listing
             return FileList(

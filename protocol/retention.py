@@ -1,10 +1,12 @@
 """The retention policy for an agent's disk: which sandboxes and caches are deleted, and when. Pure: the real port
 `sandbox` and the simulator's both decide here.
 
-A sandbox stays for `gc_delay` after its task has ended. Only a lack of space ends that time early, in this order:
+A sandbox stays for `gc_delay` after its task has ended, and beyond that for as long as it has unfetched results. Only a
+lack of space ends that time early, in this order:
 
 1. Caches lose what nothing uses, because that can be fetched or built again.
-2. The sandboxes of ended tasks go, oldest first, if they hold a noticeable part of what is missing.
+2. The sandboxes of ended tasks go, oldest first, if they hold a noticeable part of what is missing. For a launch
+   that knows how much it needs, they go only if they hold all of it.
 3. Last come unfetched results and running tasks. Results go only if that ends the shortage. A task is killed only if
    it is noticeably above its disk request. If either would help, the side that holds more gives way, so one runaway
    task cannot wipe out everybody's results.
@@ -49,9 +51,9 @@ class Decision(NamedTuple):
 def wanted_space(request: MakeRoom, free: int) -> int:
     """Return how much shall be free after the request, in the request's unit.
 
-    A failed launch cannot say how much it needs, only that `free` was too little. So each failure doubles the space.
+    Some failed launches cannot say how much they need, only that `free` was too little. Each doubles the space.
     """
-    return min(request.wanted, 2 * free) if request.is_for_launch else request.wanted
+    return min(request.wanted, 2 * free) if request.is_for_launch and not request.is_exact else request.wanted
 
 
 def decide_what_goes(
@@ -73,7 +75,7 @@ def decide_what_goes(
 
     unfetched = set(request.unfetched)
     old = _oldest_holding(missing, (name for name in ended if name not in unfetched), size_of)
-    if sum(old.values()) * MIN_FREED_SHARE >= missing:
+    if sum(old.values()) * (1 if request.is_exact else MIN_FREED_SHARE) >= missing:
         return Decision(Action.REMOVE_SANDBOXES, _without_needless(old, missing))
     if request.excesses is None:
         return Decision(Action.NOTHING)

@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile
     from mesos_actor.protocol.messages.history import QueryHistory
     from mesos_actor.protocol.messages.jobs import ReadJob, SubmitJob
-    from mesos_actor.protocol.messages.results import SendWorkdir
+    from mesos_actor.protocol.messages.results import DeleteResults, SendWorkdir
     from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
     from mesos_actor.protocol.rows.explanations import Explanation
     from mesos_actor.protocol.rows.hosts import HostRow
@@ -275,8 +275,8 @@ class Client:
             raise refusal_error(answer.reason, answer.text)
         return answer
 
-    async def read_saved(self, request: ReadFile | ListFiles | FindRemovals) -> Message:
-        """Ask the leader for results that a host has saved. Raises Unavailable, InvalidInput."""
+    async def read_saved(self, request: ReadFile | ListFiles | FindRemovals | DeleteResults) -> Message:
+        """Ask the leader about results that a host has saved. Raises Unavailable, InvalidInput."""
         return await self._ask_leader(request, request.operation_id)
 
     async def leader(self) -> Address:

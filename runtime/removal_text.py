@@ -18,6 +18,8 @@ def removal_cause(removal: Removal) -> str:
         return "the agent has no record of when or why, which is usual if the task wrote nothing"
 
     why = "the host's disk was full" if removal.is_for_room else "the host's time for files (gc_delay) was over"
+    if removal.is_deleted:
+        why = "the job's owner or an operator has deleted the job's files"
     return f"removed at {utc_text(removal.removed_s)}, because {why}"
 
 

@@ -396,12 +396,13 @@ class Checkpoints:
     def _expire(self, ctx: Context, released: set[str]) -> None:
         """Note which parts no job needs, and give up those whose time is over."""
         unneeded = []
+        expired = []
         for part in self._parts():
             released_us = (part.released_us or ctx.now_us) if part.key in released else 0
             if released_us != part.released_us:
                 self._put_part(ctx, replace(part, released_us=released_us))
             elif released_us and ctx.now_us >= released_us + self.kept_ms * 1_000:
-                self._add_scratch(ctx, part.key, part.version)
+                expired.append(part)
             elif released_us:
                 unneeded.append(part)
 
@@ -411,9 +412,14 @@ class Checkpoints:
         counts = Counter(part.writer.principal for part in self._parts())
         needs_space = stays_full and not is_deleting
         early = [part for part in unneeded if needs_space or counts[part.writer.principal] > MAX_PARTS]
-        unfetched = self._unfetched_jobs() if early else ()
-        early = [part for part in early if part.writer.framework_id not in unfetched]  # these may hold finished models
-        if early:
+
+        # The folders of jobs with unfetched output files may hold finished models.
+        unfetched = self._unfetched_jobs() if early or expired else ()
+        expired = [part for part in expired if part.writer.framework_id not in unfetched]
+        early = [part for part in early if part.writer.framework_id not in unfetched]
+        for part in expired:
+            self._add_scratch(ctx, part.key, part.version)
+        if early and not expired:
             oldest = min(early, key=lambda part: part.released_us)
             ctx.warn("checkpoint_removed_early", framework=oldest.writer.framework_id, task=oldest.writer.task_id)
             self._add_scratch(ctx, oldest.key, oldest.version)

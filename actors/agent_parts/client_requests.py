@@ -151,9 +151,12 @@ class ClientRequests:
     the latest usage measurement.
     """
 
-    def __init__(self, workload: Workload, gpu_use: GpuUse, kept_ms: int) -> None:
+    def __init__(
+        self, workload: Workload, gpu_use: GpuUse, kept_ms: int, is_unfetched: Callable[[ContainerId], bool]
+    ) -> None:
         self.kept_ms = kept_ms
         """How long a sandbox stays after its task's end."""
+        self._is_unfetched = is_unfetched
         self._gpu_use = gpu_use
         self._load_rows: tuple[str, ...] = ()
         self._workload = workload
@@ -236,8 +239,9 @@ class ClientRequests:
     @handles(RemovalsFound, sender=Sender.PORT)
     def on_removals_found(self, ctx: Context, _sender: Address, message: RemovalsFound) -> None:
         waiting = self._waiting.pop(message.operation_id, None)
-        if waiting is not None:
-            ctx.send(waiting.sender, RemovalsFound(waiting.request.operation_id, message.removals, self.kept_ms))
+        if waiting is not None and isinstance(request := waiting.request, FindRemovals):
+            unfetched = tuple(filter(self._is_unfetched, request.containers))
+            ctx.send(waiting.sender, RemovalsFound(request.operation_id, message.removals, self.kept_ms, unfetched))
 
     def read_own(self, ctx: Context, request: ReadFile | ListFiles, then: OnFile) -> None:
         """Read a sandbox for a part of this agent, which must bound its open requests."""

@@ -43,8 +43,8 @@ CONDITION = "disk-full"
 MEASURE_AGAIN_US = 10_000_000
 """Delay before the next attempt, when nothing was worth deleting or killing."""
 LAUNCH_SPACE_FACTOR = 4
-"""The most space that failed launches free, as a multiple of `disk_low_bytes`. A larger download takes so long that the
-disk is seen to fill, and space is made while the download runs.
+"""The most space that launches of unknown size free, as a multiple of `disk_low_bytes`. A larger download takes so
+long that the disk is seen to fill, and space is made while the download runs.
 """
 MAX_RELAUNCHES = 5
 """The most times that a job's launch gets another chance after running out of space. Some files never fit."""
@@ -220,7 +220,10 @@ class DiskPressure:
         # The other members of a group may use the sandbox.
         alone = (entry for entry in entries if isinstance(entry, TaskRun) and not entry.group_container)
         discard = tuple((run.framework_id, run.container_id) for run in alone)
-        self._send(ctx, MakeRoom(LAUNCH_SPACE_FACTOR * self.low_bytes, is_for_launch=True, discard=discard))
+        # A launch that needs more than the least will ask again.
+        wanted_bytes = min((failure.wanted_bytes for failure in self._failed_fetches), default=0)
+        wanted = wanted_bytes or LAUNCH_SPACE_FACTOR * self.low_bytes
+        self._send(ctx, MakeRoom(wanted, is_for_launch=True, discard=discard, is_exact=wanted_bytes > 0))
 
     def _end_failed_fetches(self, ctx: Context) -> None:
         self._launch_needs_space = False

@@ -17,6 +17,7 @@ from mesos_actor.actors.master_parts.access.visibility import Viewer
 from mesos_actor.actors.master_parts.inspection import queries
 from mesos_actor.actors.master_parts.inspection.forecast_queries import ForecastQueries
 from mesos_actor.actors.master_parts.inspection.held_queries import HeldQueries
+from mesos_actor.actors.master_parts.inspection.problem_source import ProblemSource
 from mesos_actor.actors.master_parts.inspection.supply import HostSupply
 from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
 from mesos_actor.actors.master_parts.offers import Offers
@@ -205,6 +206,7 @@ class Operators(TermPart):
             self.conditions.all,
             elected_us=self.term.since_us,
             supply=self.extensions.find(HostSupply),
+            problem_source=self.extensions.find(ProblemSource),
             outage_until_us=self.failures.outage_until_us,
             wall_clock=ctx.wall_clock(),
             behind_since_us=self.lag.lasting_since_us(ctx),

@@ -15,6 +15,7 @@ from mesos_actor.apps.backups.history import fetch_history
 from mesos_actor.apps.backups.port import BackupPlan
 from mesos_actor.protocol.errors import MesosActorError, Unavailable
 from mesos_actor.protocol.messages.history import HistoryRows
+from mesos_actor.protocol.space import fit_error
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
@@ -83,8 +84,8 @@ def _delete_oldest(plan: BackupPlan, pattern: str, todays: Path) -> None:
 
 def _check_space(plan: BackupPlan, needed_bytes: int = 0) -> None:
     disk = shutil.disk_usage(plan.directory)
-    if disk.free - needed_bytes < min(plan.low_bytes, disk.total // 5):
-        raise OSError(errno.ENOSPC, "the disk is nearly full")
+    if error := fit_error(needed_bytes, disk.free - min(plan.low_bytes, disk.total // 5)):
+        raise OSError(errno.ENOSPC, f"the disk is nearly full: {error}" if needed_bytes else "the disk is nearly full")
 
 
 def main() -> int:

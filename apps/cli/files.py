@@ -1,4 +1,4 @@
-"""`mesos-actor files`: commands that read a task's sandbox, during or after the task's run."""
+"""`mesos-actor files`: commands that read a task's sandbox during or after its run, and delete a job's files."""
 
 from __future__ import annotations
 
@@ -100,8 +100,8 @@ def cp(
     """Copy a file or a directory from a task's sandbox to this host.
 
     If the job has several instances, the files of each one's newest attempt go to TARGET/INSTANCE/, and the command
-    fails if any are missing. Existing files are replaced. An interrupted copy goes on where it stopped when the
-    command is repeated. To send files to a task, use --uri of run and submit.
+    fails if any are missing. What is in the way moves to .replaced.NAME. An interrupted copy goes on where it stopped
+    when the command is repeated. To send files to a task, use --uri of run and submit.
     """
 
     async def copy(client: Client) -> None:
@@ -112,4 +112,23 @@ def cp(
     cluster.call(copy)
 
 
-files = Subcommands("Read a task's sandbox: ls, cat, tail, cp.", ls, cat, tail, cp)
+def delete(
+    job: Annotated[str, Argument(help="A job's name or number.")],
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Delete an ended job's files in the cluster, also unfetched ones.
+
+    This deletes the sandboxes of the job and its reruns, with their logs, and the results that the masters have saved.
+    Volumes and fetched files stay. Only the job's owner and an operator may.
+    """
+    from mesos_actor.actors.master_parts.problems.problem import counted
+    from mesos_actor.features.job_client.shell.deleting import delete_files
+
+    deleted = cluster.call(lambda client: delete_files(client, job))
+    tasks = counted(deleted.on_hosts, "task")
+    print(f"deleted the files of {tasks} on hosts, and of {deleted.on_masters:,} on the masters")
+
+
+files = Subcommands(
+    "Read a task's sandbox, or delete a job's files: ls, cat, tail, cp, delete.", ls, cat, tail, cp, delete
+)

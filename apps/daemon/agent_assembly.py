@@ -271,6 +271,7 @@ class AgentAssembly:
                 hidden,
                 download_workdir=self._workdirs.download,
                 note_inputs=self._fetched_inputs.note,
+                low_bytes=lambda: self.config.agent_settings().disk_low_bytes,
             ),
             find_shortcut=partial(plan_shortcut, hostname=settings.hostname),
             find_address=ClusterAddress(self._cluster_hosts).get,

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import ctypes
 import random
+import shutil
 import socket
 import time
 from collections import deque
@@ -174,7 +175,9 @@ class MasterAssembly:
             runtime.add_port("history", NoHistoryPort())
         if self.config.backup_dir:
             runtime.add_port("backups", self._backup_port())
-        self._results = ResultsPort(self._registry.own_and_others, self._results_database, self._results_retention())
+        self._results = ResultsPort(
+            self._registry.own_and_others, self._results_database, self._results_retention(), self._spare_for_results
+        )
         runtime.add_port("results", self._results)
         self.relay = RelayPort(
             self._transport, lambda: self._registry.member_names, self._registry.leader, self._part.role == "both"
@@ -272,10 +275,12 @@ class MasterAssembly:
         return Retention(self.config.master.history_max_age_ms * 1_000, self.config.master.history_max_bytes)
 
     def _results_database(self, _outlet: object) -> FileDatabase:
-        def low_bytes() -> int:
-            return 2 * LOW_FACTOR * self.config.master.disk_low_bytes  # it leaves space for the history
+        return FileDatabase(self._directory / RESULTS_FILE, lambda: LOW_FACTOR * self.config.master.disk_low_bytes)
 
-        return FileDatabase(self._directory / RESULTS_FILE, low_bytes)
+    def _spare_for_results(self) -> int:
+        """Return what is free above twice the mark at which the history stops."""
+        disk = shutil.disk_usage(self._directory)
+        return disk.free - min(2 * LOW_FACTOR * self.config.master.disk_low_bytes, disk.total // 5)
 
     def _results_retention(self) -> Retention:
         return Retention(self.config.master.results_max_age_ms * 1_000, self.config.master.results_max_bytes)

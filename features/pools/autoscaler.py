@@ -314,7 +314,8 @@ class Autoscaler(HostSupply):
         return self._needs.waits.get(framework_id)
 
     def problems(self, now_us: int) -> Iterable[Problem]:
-        return [problem for life in self.pools.values() for problem in reports.find_problems(life, now_us)]
+        agents = find_ephemeral_agents(self._cluster) if self.pools else {}
+        return [problem for life in self.pools.values() for problem in reports.find_problems(life, agents, now_us)]
 
     def metrics(self, now_us: int) -> Metrics:
         return reports.measure_pools(self.pools.values(), now_us)

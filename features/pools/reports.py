@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.inspection.queries import amounts
 from mesos_actor.actors.master_parts.problems.obstacles import AnyAgent
-from mesos_actor.actors.master_parts.problems.problem import Problem, command
+from mesos_actor.actors.master_parts.problems.problem import Problem, command, counted, named
+from mesos_actor.actors.master_parts.state.entries import AgentEntry
+from mesos_actor.actors.master_parts.state.losses import at_stake
 from mesos_actor.actors.metrics.series import Metrics, series
 from mesos_actor.features.pools.lifecycle import Lifecycle
 from mesos_actor.features.pools.survey import describe_host
@@ -53,12 +55,12 @@ def describe_pool(life: Lifecycle, agents: Mapping[str, AnyAgent], idle: Contain
         "hosts": [{"hostname": host.name, "state": state_of(host), "since_us": host.since_us} for host in life.hosts],
         "host_hours": _used_us(life, now_us) / HOUR_US,
         "removed": life.record.is_removed,
-        "problem": next((problem.text for problem in find_problems(life, now_us)), ""),
+        "problem": next((problem.text for problem in find_problems(life, agents, now_us)), ""),
     }
 
 
-def find_problems(life: Lifecycle, now_us: int) -> Iterator[Problem]:
-    """Yield what the provider has failed to do, in its own words."""
+def find_problems(life: Lifecycle, agents: Mapping[str, AnyAgent], now_us: int) -> Iterator[Problem]:
+    """Yield what the provider has failed to do, in its own words; and which hosts cannot leave."""
     name = life.pool.name
     state = life.record.state
     show = command("pool", "show", name)
@@ -87,6 +89,24 @@ def find_problems(life: Lifecycle, now_us: int) -> Iterator[Problem]:
         title = f"The pool {name} cannot end a host"
         remedy = f"The host may still cost money. {correct}"
         yield Problem(kind="pool-terminate", severity="critical", title=title, text=error, remedy=remedy, command=show)
+
+    held = [host.name for host in life.hosts if host.phase == "running" and _is_held(agents.get(host.name))]
+    if held:
+        yield Problem(
+            kind="pool-held",
+            severity="warning",
+            title=f"The pool {name} pays for {counted(len(held), 'host')} that it does not need",
+            text=f"The only copy of some results or of a checkpoint is on {named(held)}.",
+            remedy="An operator can make space on the masters, or accept the loss. A job's owner can delete its files.",
+            command=command("why", held[0]),
+            count=len(held),
+        )
+
+
+def _is_held(agent: AnyAgent | None) -> bool:
+    if not isinstance(agent, AgentEntry) or agent.drain is None:
+        return False
+    return agent.drained and bool(at_stake(agent, agent.drain.lose))
 
 
 def _find_termination_error(life: Lifecycle, now_us: int) -> str:

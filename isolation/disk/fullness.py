@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
+from mesos_actor.protocol.space import UNLIMITED_BYTES
+
 LOW_SHARE = 20
 """The divisor that gives a small file system's low watermark from its size."""
 LOW_FILES = 1_000
@@ -36,6 +38,13 @@ class Space(NamedTuple):
 def marks(space: Space, low_bytes: int) -> tuple[int, int]:
     """The low watermarks for bytes and inodes."""
     return min(low_bytes, space.size_bytes // LOW_SHARE), min(LOW_FILES, space.inodes // LOW_SHARE)
+
+
+def spare_bytes(space: Space, low_bytes: int) -> int:
+    """How much can be written before the file system counts as full; negative if it is full."""
+    if not space.size_bytes:  # as a tmpfs without a size
+        return UNLIMITED_BYTES
+    return space.free_bytes - marks(space, low_bytes)[0]
 
 
 def lacking(space: Space, low_bytes: int, before: Lacking = "") -> tuple[Lacking, int]:

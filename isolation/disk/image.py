@@ -13,10 +13,10 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from mesos_actor.isolation.disk.limit import shown_size
 from mesos_actor.isolation.disk.quota import why_no_quotas
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.protocol.space import fit_error
 from mesos_actor.runtime.work_directory import IMAGE_FILE
 
 TIMEOUT_S = 240.0
@@ -52,9 +52,8 @@ def needs_image(directory: Path, size_bytes: int) -> bool:
     if shutil.which(_MKFS[0], path=_PATH) is None:
         raise ConfigError(f"disk_image: this host has no {_MKFS[0]}; install e2fsprogs, or omit --disk-image")
     left_bytes = sum(path.stat().st_size for path in directory.glob(_UNFINISHED))
-    if (free_bytes := shutil.disk_usage(nearest).free + left_bytes) < size_bytes:
-        sizes = f"{shown_size(size_bytes)} is more than the {shown_size(free_bytes)} that are free"
-        raise ConfigError(f"disk_image: {sizes} in {nearest}; give a smaller size")
+    if error := fit_error(size_bytes, shutil.disk_usage(nearest).free + left_bytes):
+        raise ConfigError(f"disk_image: {error} in {nearest}; give a smaller size")
     return True
 
 

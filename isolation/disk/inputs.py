@@ -1,11 +1,15 @@
-"""Remembers what was fetched into each sandbox, so that sync.py writes only a task's results to disk.
+"""Remembers what was fetched into each sandbox, so that only a task's results are written to disk (sync.py), and saved
+when its host leaves (results.py).
 
 A file whose ctime is before the end of the fetch is an **input**. Its sender still has it, so a power cut loses
-nothing. The record is only in memory: after a restart of the agent, a sandbox is synced whole.
+nothing. After a restart of the agent, a sandbox is synced whole. A drain reads the sandbox's note in `sandbox-inputs/`.
+That note is not synced, since without it the inputs are only saved too.
 """
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 import os
 import threading
 import time
@@ -13,10 +17,16 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
+from mesos_actor.isolation.inside import remove_all
+
 MAX_SANDBOXES = 1_000
 """The most sandboxes whose inputs are remembered. A task that fails leaves its record until it is the oldest."""
 MAX_PLACES = 500
 """The most directories of one sandbox whose places are remembered. Any other counts as moved once it has changed."""
+NOTES = "sandbox-inputs"
+"""The folder of the work directory that has a note for each sandbox with inputs, in a folder for each job."""
 CLOCK_OF_FILES = 5
 """CLOCK_REALTIME_COARSE. The precise clock is ahead of the time that a file would get now."""
 
@@ -39,7 +49,44 @@ NO_INPUTS = Inputs()
 
 def place_of(parent_inode: int, directory: os.DirEntry[str]) -> int:
     """Return a number that changes when a directory is renamed or moved."""
-    return hash((parent_inode, directory.name, directory.inode()))
+    return place_of_name(parent_inode, directory.name, directory.inode())
+
+
+def place_of_name(parent_inode: int, name: str, inode: int) -> int:
+    """Like `place_of`. The number is the same in every process."""
+    return int.from_bytes(hashlib.blake2b(os.fsencode(f"{parent_inode} {inode} {name}"), digest_size=8).digest())
+
+
+def _note_of(sandbox: str | Path) -> Path:
+    """Return the path of a sandbox's note. A sandbox is `<work_dir>/sandboxes/<framework>/<container>`."""
+    path = Path(sandbox).absolute()
+    return path.parents[2] / NOTES / path.parent.name / path.name
+
+
+def _write_note(sandbox: str | Path, inputs: Inputs) -> None:
+    note = _note_of(sandbox)
+    with contextlib.suppress(OSError):  # a note that is missing or cut short makes everything a result
+        note.parents[1].mkdir(0o700, exist_ok=True)
+        note.parent.mkdir(exist_ok=True)
+        note.write_bytes(msgspec.msgpack.encode(inputs))
+
+
+def read_note(sandbox: str) -> Inputs:
+    """Return the inputs of a sandbox, whichever process has fetched them."""
+    try:
+        return msgspec.msgpack.decode(_note_of(sandbox).read_bytes(), type=Inputs)
+    except (OSError, msgspec.DecodeError):
+        return NO_INPUTS
+
+
+def remove_note(sandbox: str) -> None:
+    """Delete a sandbox's note, if there is one. Raises OSError."""
+    _note_of(sandbox).unlink(missing_ok=True)
+
+
+def remove_notes_of_job(work_dir: Path, directory_name: str) -> None:
+    """Delete the notes of a job that has no sandbox left. Raises OSError."""
+    remove_all(work_dir / NOTES / directory_name)
 
 
 class FetchedInputs:
@@ -60,7 +107,10 @@ class FetchedInputs:
         except OSError:
             return  # an archive may hold paths that are too long; then all is synced
 
+        # The last file, which may be the only one, has the time of the clock's present tick.
+        time.sleep(time.clock_getres(CLOCK_OF_FILES))
         inputs = Inputs(time.clock_gettime(CLOCK_OF_FILES), time.monotonic(), places, prefixes)
+        _write_note(sandbox, inputs)
         with self._lock:
             self._inputs[Path(sandbox).absolute()] = inputs
             if len(self._inputs) > MAX_SANDBOXES:
@@ -75,7 +125,10 @@ class FetchedInputs:
 
         # If the clock was set back since, newer files have older times.
         by_present_clock_s = time.time() - (time.monotonic() - inputs.monotonic_s)
-        return inputs._replace(until_s=min(inputs.until_s, by_present_clock_s))
+        if by_present_clock_s < inputs.until_s:
+            inputs = inputs._replace(until_s=by_present_clock_s)
+            _write_note(sandbox, inputs)
+        return inputs
 
 
 def _places_in(top: str) -> frozenset[int]:

@@ -17,8 +17,10 @@ class ImageError(InvalidInput):
     reason.
     """
 
-    def __init__(self, text: str, full: bool = False) -> None:
+    def __init__(self, text: str, full: bool = False, wanted_bytes: int = 0) -> None:
         super().__init__(text)
+        self.wanted_bytes = wanted_bytes
+        """How much of a full disk would have to be free; 0 if that is not known."""
         self.full = full
         """Whether the cause was a full disk; the image itself may be valid."""
 

@@ -37,6 +37,7 @@ from typing import TypeVar
 
 import msgspec
 
+from mesos_actor.isolation.disk.fullness import spare_bytes
 from mesos_actor.isolation.disk.space import space_of, sync_file_system
 from mesos_actor.isolation.host_paths.rights import AGENTS_RULES, ReadRules
 from mesos_actor.isolation.images.blob import UnpackLimits, checked_digest
@@ -54,6 +55,7 @@ from mesos_actor.isolation.pipeline.fetch_context import current_context
 from mesos_actor.isolation.pipeline.helper_process import FetchError
 from mesos_actor.isolation.pipeline.paths import directory_name
 from mesos_actor.protocol.messages.values import ContainerSpec
+from mesos_actor.protocol.space import UNLIMITED_BYTES, fit_error
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
 from mesos_actor.runtime.storage.checksummed import Unusable, seal, unseal
 from mesos_actor.runtime.store import sync_directory
@@ -319,6 +321,11 @@ class ImageStore:
 
         size_bytes = self._checked_size_bytes(found, {}, reference)
         missing = {layer.diff_id: layer for layer in found.layers if not self._has_layer(layer.diff_id)}
+        needed_bytes = sum(max(0, layer.size_bytes) for layer in missing.values())  # unpacked, they are larger
+        if error := fit_error(needed_bytes, spare_bytes(space_of(self._root), low_bytes=0)):
+            text = f"image {reference!r}: the host's disk has no space for it: at least {error}"
+            raise ImageError(text, full=True, wanted_bytes=needed_bytes)
+
         skipped = Counter[str]()
         with contextlib.closing(fetches.run(list(missing.values()))) as batches:
             for new in batches:
@@ -348,8 +355,8 @@ class ImageStore:
         needs = f"it needs at least {size_bytes >> 20:,} MiB"
         if size_bytes > self._max_image_bytes:
             raise ImageTooLarge(f"{what}: more than {self._max_image_bytes} bytes (see images_max_bytes); {needs}")
-        if 0 < space_of(self._root).size_bytes < size_bytes:
-            raise ImageError(f"{what}: {needs}, which is more than the agent's whole disk")
+        if error := fit_error(size_bytes, space_of(self._root).size_bytes or UNLIMITED_BYTES):
+            raise ImageError(f"{what}: it is larger than the agent's whole disk: at least {error}")
         return size_bytes
 
     @contextlib.contextmanager

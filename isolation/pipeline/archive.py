@@ -29,7 +29,8 @@ from mesos_actor.isolation.pipeline.fetch_target import (
     relative_parts,
     sample_links,
 )
-from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, request_of
+from mesos_actor.isolation.pipeline.helper_process import FetchError, answer, check_fit, request_of
+from mesos_actor.protocol.space import UNLIMITED_BYTES
 from mesos_actor.protocol.validation.workdirs import REQUIRED_LINK
 
 MAX_MEMORY_BYTES = 256 << 20
@@ -38,6 +39,7 @@ MAX_LINK_BYTES = 4_096
 """The longest target of a symlink in a zip archive."""
 _REST_BYTES = 64 << 20
 """Maximum bytes read after the end of a compressed archive to reach its checksum."""
+_BLOCK_BYTES = 4_096
 _DAMAGED = (
     zipfile.BadZipFile,
     EOFError,
@@ -51,15 +53,22 @@ _DAMAGED = (
 )
 
 
-def unpack(name: str, source: IO[bytes], target: FetchTarget, below: Parts, max_members: int) -> None:
+def unpack(
+    name: str,
+    source: IO[bytes],
+    target: FetchTarget,
+    below: Parts,
+    max_members: int,
+    spare_bytes: int = UNLIMITED_BYTES,
+) -> None:
     """Unpack the archive `name` into the sandbox subdirectory `below`. Its content tells its format. Raises
-    FetchError, or OSError for disk errors."""
+    FetchError, or OSError for disk errors. NoSpace has the size of all files, if that is above `spare_bytes`."""
     blob = Blob(source, "the archive")
     try:
         if is_zip(name, blob.peek(4)):
-            _unzip(source, target, below, max_members)
+            _unzip(source, target, below, max_members, spare_bytes)
         else:
-            _untar(blob, target, below, max_members)
+            _untar(blob, target, below, max_members, spare_bytes)
     except ImageError as error:
         raise FetchError(str(error)) from None
     except _DAMAGED as error:
@@ -71,11 +80,20 @@ def unpack(name: str, source: IO[bytes], target: FetchTarget, below: Parts, max_
     target.finish(below)
 
 
-def _untar(source: Blob, target: FetchTarget, below: Parts, max_members: int) -> None:
+def _untar(source: Blob, target: FetchTarget, below: Parts, max_members: int, spare_bytes: int) -> None:
     plain = decompressed(source)
     archive = TarReader(plain, "the archive")
+    total_bytes = unwritten_bytes = 0
     for number, entry in enumerate(archive, 1):
         _check_count(number, max_members)
+
+        # A tar tells its size only member by member. Once that is too much, the other members are only counted.
+        total_bytes += _on_disk_bytes(entry.size_bytes)
+        if total_bytes > spare_bytes:
+            unwritten_bytes += entry.size_bytes
+            target.check_budget(unwritten_bytes)
+            continue
+
         parts = below + relative_parts(entry.name, "member")
         if entry.kind == DIRECTORY:
             target.add_directory(parts, entry.mode, entry.mtime_ns)
@@ -89,6 +107,7 @@ def _untar(source: Blob, target: FetchTarget, below: Parts, max_members: int) ->
                 target.required_links.append(("/".join(parts)[-MAX_LINK_BYTES:], entry.link))
         else:
             raise FetchError(f"member {entry.name!r} is neither a file, a directory nor a link")
+    check_fit(total_bytes, spare_bytes)
     if not archive.offset:
         raise FetchError("the archive is damaged or unsupported: it is empty")
     left_bytes = _REST_BYTES
@@ -96,10 +115,12 @@ def _untar(source: Blob, target: FetchTarget, below: Parts, max_members: int) ->
         left_bytes -= len(data)
 
 
-def _unzip(source: IO[bytes], target: FetchTarget, below: Parts, max_members: int) -> None:
+def _unzip(source: IO[bytes], target: FetchTarget, below: Parts, max_members: int, spare_bytes: int) -> None:
     with zipfile.ZipFile(source) as archive:
         members = archive.infolist()
         _check_count(len(members), max_members)
+        target.check_budget(sum(member.file_size for member in members))
+        check_fit(sum(_on_disk_bytes(member.file_size) for member in members), spare_bytes)
         for member in members:
             parts = below + relative_parts(member.filename, "member")
             mode = member.external_attr >> 16
@@ -114,6 +135,10 @@ def _unzip(source: IO[bytes], target: FetchTarget, below: Parts, max_members: in
             else:
                 with archive.open(member) as content:
                     target.write(parts, cast("ByteSource", content), mode or 0o644, _mtime_ns(member))
+
+
+def _on_disk_bytes(size_bytes: int) -> int:
+    return -(-size_bytes // _BLOCK_BYTES) * _BLOCK_BYTES
 
 
 def _mtime_ns(member: zipfile.ZipInfo) -> int:
@@ -134,7 +159,7 @@ def main() -> None:
 
     def work(archive: IO[bytes]) -> Unpacked:
         with FetchTarget(".", request.max_bytes, lambda: None, entry_bytes=request.entry_bytes) as target:
-            unpack(request.name, archive, target, request.below, request.max_members)
+            unpack(request.name, archive, target, request.below, request.max_members, request.spare_bytes)
             links = [(os.fsencode(name), os.fsencode(to)) for name, to in sample_links(target.required_links)]
             return Unpacked(request.max_bytes - target.left_bytes, links)
 

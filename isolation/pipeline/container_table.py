@@ -175,11 +175,11 @@ class ContainerTable:
         self._peaks.forget(container_id)
         self._cleaner.add(container_id)
 
-    def fail(self, container_id: ContainerId, reason: str, text: str, port: int = 0) -> None:
+    def fail(self, container_id: ContainerId, reason: str, text: str, port: int = 0, wanted_bytes: int = 0) -> None:
         """Remove and clean up a container whose command never ran, and report that."""
         self.containers.pop(container_id, None)
         self._cleaner.add(container_id)
-        self._reporter.report_failure(container_id, reason, text, port)
+        self._reporter.report_failure(container_id, reason, text, port, wanted_bytes)
 
     def report_start(self, container_id: ContainerId, pid: int) -> None:
         """Tell the agent that the command of a known container runs."""

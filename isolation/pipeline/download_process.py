@@ -22,14 +22,17 @@ from urllib3.exceptions import HTTPError, IncompleteRead, ProxyError, ReadTimeou
 
 from mesos_actor.isolation.outlet import Connect, Outlet, connecting_from
 from mesos_actor.isolation.pipeline.helper_process import (
+    COPIES_OF_DOWNLOAD,
     MAX_FETCHED_BYTES,
     TEMPORARY_STATUSES,
     FetchError,
     SourceAway,
     answer,
+    check_fit,
     request_of,
 )
 from mesos_actor.isolation.urls import UntrustedCertificate, UrlError, UrlOpener, make_tls_context
+from mesos_actor.protocol.space import UNLIMITED_BYTES
 
 MAX_MEMORY_BYTES = 64 << 20
 """The data memory limit of the download helper."""
@@ -63,6 +66,7 @@ def download(
     stall_s: float,
     tls: ssl.SSLContext | None = None,
     connect: Connect | None = None,
+    spare_bytes: int = UNLIMITED_BYTES,
 ) -> None:
     """Try once to replace the content of `file` with that of `url`. Raises SourceAway if a repeat may succeed, else
     FetchError, or OSError for the disk."""
@@ -71,7 +75,7 @@ def download(
     opener = UrlOpener(urllib3.Timeout(connect=stall_s, read=stall_s), tls, connect)
     try:
         with closing(opener), closing(opener.open(url, {})) as response:
-            _save(response, file, max_bytes)
+            _save(response, file, max_bytes, spare_bytes)
     except UntrustedCertificate as error:
         raise FetchError(f"{error}; see SSL_CERT_FILE of the agent") from None
     except UrlError as error:
@@ -82,7 +86,7 @@ def download(
         raise SourceAway(_describe_failure(error)) from None
 
 
-def _save(response: urllib3.BaseHTTPResponse, file: IO[bytes], max_bytes: int) -> None:
+def _save(response: urllib3.BaseHTTPResponse, file: IO[bytes], max_bytes: int, spare_bytes: int) -> None:
     if not 200 <= response.status < 300:
         kind = SourceAway if response.status in TEMPORARY_STATUSES else FetchError
         raise kind(f"the server answered {response.status} {http.client.responses.get(response.status, '')}")
@@ -96,6 +100,8 @@ def _save(response: urllib3.BaseHTTPResponse, file: IO[bytes], max_bytes: int) -
                 f"it has more than the {max_bytes} bytes left for the task's files; request more disk, but a task "
                 f"can fetch at most {_MOST} in all"
             )
+        if response.length_remaining is not None:
+            check_fit(COPIES_OF_DOWNLOAD * size_bytes, spare_bytes)
         file.write(chunk)
 
 
@@ -127,6 +133,8 @@ def main() -> None:
 
         def work(target: IO[bytes]) -> None:
             with open(target.fileno(), "wb", closefd=False) as file:
-                download(request["url"], file, request["max_bytes"], request["stall_s"], tls, connect)
+                download(
+                    request["url"], file, request["max_bytes"], request["stall_s"], tls, connect, request["spare_bytes"]
+                )
 
         answer(work, MAX_MEMORY_BYTES, request["user"])

@@ -155,9 +155,11 @@ class ExitReporter:
         self.send(exited)
         self.repeat_later()
 
-    def report_failure(self, container_id: ContainerId, reason: str, text: str, port: int = 0) -> None:
+    def report_failure(
+        self, container_id: ContainerId, reason: str, text: str, port: int = 0, wanted_bytes: int = 0
+    ) -> None:
         """Report a failed launch."""
-        self.send(self.remember(ContainerFailed(container_id, reason, text[:MAX_REASON_CHARS], port)))
+        self.send(self.remember(ContainerFailed(container_id, reason, text[:MAX_REASON_CHARS], port, wanted_bytes)))
 
     def remember(self, failed: ContainerFailed) -> ContainerFailed:
         """Store and return `failed`, as the reply to later requests about the container."""

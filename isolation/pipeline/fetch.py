@@ -2,7 +2,7 @@
 
 An agent thread copies files, and reads those of the host through a helper (host_paths/). A process running as the
 task's user unpacks archives (fetch_target.py). Nothing is written through a symlink, outside the sandbox or beyond the
-limits.
+limits. A file whose size is known, and which would fill the disk, is refused before it is written.
 
 A download goes to a file without a name, and the cache keeps that file open. So no task can find or change an entry,
 and nothing is left after the agent's exit. Mesos too starts with an empty cache.
@@ -25,6 +25,10 @@ from typing import IO, NamedTuple
 from urllib.parse import unquote, urlsplit
 from weakref import WeakValueDictionary
 
+from msgspec.structs import replace
+
+from mesos_actor.isolation.disk.fullness import marks, spare_bytes
+from mesos_actor.isolation.disk.space import space_of
 from mesos_actor.isolation.host_paths.files import HostFile
 from mesos_actor.isolation.host_paths.processes import cancelled_by
 from mesos_actor.isolation.host_paths.rights import Hidden, Reader, ReadRules
@@ -42,15 +46,26 @@ from mesos_actor.isolation.pipeline.fetch_target import (
     sample_links,
     unpack_in_helper,
 )
-from mesos_actor.isolation.pipeline.helper_process import MAX_FETCHED_BYTES, FetchError, SourceAway, run_in_helper
+from mesos_actor.isolation.pipeline.helper_process import (
+    COPIES_OF_DOWNLOAD,
+    MAX_FETCHED_BYTES,
+    FetchError,
+    NoSpace,
+    SourceAway,
+    check_fit,
+    run_in_helper,
+)
 from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.fetching import READ_TIMEOUT_S, Progress
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Uri
+from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME
 from mesos_actor.protocol.resources.text import size_text
+from mesos_actor.protocol.space import UNLIMITED_BYTES
 from mesos_actor.protocol.validation.uris import public_name
+from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 MAX_ENTRIES = 128
 """Limit on cached files; each holds a descriptor."""
@@ -108,13 +123,15 @@ class Downloads:
         user: User = None,
         avoids_loopback: bool = False,
         outlet: Callable[[], Outlet | None] = lambda: None,
+        spare: Callable[[], int] = lambda: UNLIMITED_BYTES,
     ) -> Opened:
         """Return the verified content of `uri`, from the cache or downloaded to the file system of `sandbox`. Blocks.
         Concurrent requests for a cacheable file share one download, which connects as `user`, from the network that
-        `outlet` then returns, and with `avoids_loopback` not to the host's loopback. Raises FetchError, OSError."""
+        `outlet` then returns, and with `avoids_loopback` not to the host's loopback. `spare` returns how much the
+        disk can take. Raises FetchError, OSError."""
 
         def download() -> Opened:
-            access = {"user": user, "avoids_loopback": avoids_loopback, "outlet": outlet()}
+            access = {"user": user, "avoids_loopback": avoids_loopback, "outlet": outlet(), "spare_bytes": spare()}
             return self._download(uri, sandbox, max_bytes, cancelled, access)
 
         file = self.open_cached(uri, sandbox, cancelled, principal, download) if uri.cache else download()
@@ -268,6 +285,8 @@ class Sources(NamedTuple):
     framework_id: FrameworkId = FrameworkId("")
     note_inputs: Callable[[str, tuple[str, ...]], None] = lambda _sandbox, _results: None
     """Gets a sandbox whose fetch has ended, and `results`."""
+    low_bytes: Callable[[], int] = lambda: 0
+    """Returns the agent's `disk_low_bytes`."""
     results: tuple[str, ...] = ()
     """The paths that the task declares as its results."""
 
@@ -326,6 +345,16 @@ def fetch(
         if cancelled.is_set():
             raise FetchError("cancelled")
 
+    directory = Path(sandbox).parent  # the sandbox itself would report its project quota
+
+    def spare() -> int:
+        return spare_bytes(space_of(directory), sources.low_bytes())
+
+    def download_workdir(uri: Uri) -> Opened:
+        if name := WorkdirName.parse(uri.path.removeprefix(WORKDIR_SCHEME)):
+            check_fit(COPIES_OF_DOWNLOAD * name.size_bytes, spare())
+        return sources.download_workdir(uri, sources.framework_id, directory, cancelled)
+
     ids, reader = (None, None) if owner is None else (owner[:2], owner[2])
     user = None if owner is None else (*owner[:2], sorted(owner[2].groups))
     access = user if sources.connects_as_user else None, sources.avoids_loopback, sources.outlet
@@ -334,21 +363,22 @@ def fetch(
         target.give_top()
         for uri in uris:
             check()
-            with _naming(uri), cancelled_by(cancelled):
+            earlier_bytes = max_bytes - target.left_bytes
+            with _naming(uri), _counting(earlier_bytes, directory, sources), cancelled_by(cancelled):
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
                     source = sources.downloads.open(
-                        uri, Path(sandbox), target.left_bytes, cancelled, principal, *access
+                        uri, Path(sandbox), target.left_bytes, cancelled, principal, *access, spare
                     )
                 elif uri.is_workdir:
                     name = "workdir.tar.gz"
-                    directory = Path(sandbox).parent
-                    download = partial(sources.download_workdir, uri, sources.framework_id, directory, cancelled)
+                    download = partial(download_workdir, uri)
                     source = sources.downloads.open_cached(uri, Path(sandbox), cancelled, principal, download)
                 else:
                     name, source = _open_local(uri, sources.rules_for(reader))
-                with source:
-                    _store(uri, name, source, sandbox, target, user, cancelled)
+                arrived_bytes = _size_of(source) if uri.is_download or uri.is_workdir else 0
+                with source, _adding(arrived_bytes):
+                    _store(uri, name, source, sandbox, target, user, cancelled, spare)
     current_context().required_links = sample_links(target.required_links)
     sources.note_inputs(sandbox, sources.results)
 
@@ -368,6 +398,33 @@ def write_carried(uris: Iterable[Uri], sandbox: str, owner: tuple[int, int] | No
 
 
 @contextlib.contextmanager
+def _adding(written_bytes: int) -> Iterator[None]:
+    """Add to both numbers of a NoSpace what the fetch has written before, and a next launch would write again."""
+    try:
+        yield
+    except NoSpace as error:
+        raise NoSpace(error.needed_bytes + written_bytes, error.available_bytes + written_bytes) from None
+
+
+@contextlib.contextmanager
+def _counting(written_bytes: int, directory: Path, sources: Sources) -> Iterator[None]:
+    """Turn a NoSpace into a FetchError that says how much must be free, unless no deletion could ever help."""
+    try:
+        with _adding(written_bytes):
+            yield
+    except NoSpace as error:
+        space = space_of(directory)
+        wanted_bytes = error.needed_bytes + marks(space, sources.low_bytes())[0]
+        raise FetchError(str(error), wanted_bytes <= space.size_bytes, wanted_bytes) from None
+
+
+def _size_of(source: Opened) -> int:
+    size_bytes = source.seek(0, os.SEEK_END)
+    source.seek(0)
+    return size_bytes
+
+
+@contextlib.contextmanager
 def _naming(uri: Uri) -> Iterator[None]:
     """Turn errors into a FetchError that names `uri`."""
     try:
@@ -375,7 +432,7 @@ def _naming(uri: Uri) -> Iterator[None]:
     except FetchError as error:
         text = str(error)
         text = text if text.startswith("uri ") else f"uri {public_name(uri)!r}: {text}"
-        raise FetchError(text, error.full) from None
+        raise FetchError(text, error.full, error.wanted_bytes) from None
     except OSError as error:
         full = error.errno in FULL_ERRNOS
         where = " on the agent's host" if uri.data is None and isinstance(error, FileNotFoundError) else ""
@@ -394,7 +451,14 @@ def _open_local(uri: Uri, rules: ReadRules) -> tuple[str, Opened]:
 
 
 def _store(
-    uri: Uri, name: str, source: Opened, sandbox: str, target: FetchTarget, user: User, cancelled: threading.Event
+    uri: Uri,
+    name: str,
+    source: Opened,
+    sandbox: str,
+    target: FetchTarget,
+    user: User,
+    cancelled: threading.Event,
+    spare: Callable[[], int],
 ) -> None:
     if not uri.is_download:  # a download is verified before it is cached
         verify(source, uri.sha256)
@@ -403,6 +467,9 @@ def _store(
         of_file = source.permissions if isinstance(source, HostFile) else 0
         parts = below or relative_parts(name, "the file's name")
         mode = of_file & 0o755 | 0o644 | (0o111 if uri.executable else 0)
+        size_bytes = _size_of(source)
+        target.check_budget(size_bytes)
+        check_fit(size_bytes, spare())
         target.write(parts, source, mode)
         name = parts[-1]
         below = ()
@@ -415,6 +482,7 @@ def _store(
         max_members=MAX_MEMBERS,
         entry_bytes=target.entry_bytes,
         user=user,
+        spare_bytes=spare(),
     )
     if isinstance(source, HostFile):
         unpacked = _unpack_host_file(source, request, sandbox, cancelled)
@@ -436,7 +504,10 @@ def _unpack_host_file(source: HostFile, request: ArchiveRequest, sandbox: str, c
         return unpack_in_helper(source, request, sandbox, cancelled, is_file=False)
 
     max_bytes = 2 * request.max_bytes + _CHUNK_BYTES  # a zip of small files is larger than they are
-    with tempfile.TemporaryFile(dir=Path(sandbox).parent) as copy:
+    copy_bytes = _size_of(source)
+    check_fit(COPIES_OF_DOWNLOAD * copy_bytes, request.spare_bytes)
+    request = replace(request, spare_bytes=request.spare_bytes - copy_bytes)
+    with tempfile.TemporaryFile(dir=Path(sandbox).parent) as copy, _adding(copy_bytes):
         while chunk := source.read(_CHUNK_BYTES):
             if copy.tell() + len(chunk) > max_bytes:
                 raise FetchError(f"more than {request.max_bytes} bytes, the bound for what is fetched here")

@@ -17,6 +17,7 @@ from mesos_actor.isolation.images.directory import NotADirectory, Parts, Tree
 from mesos_actor.isolation.images.tar import ByteSource
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper, zygote_with
+from mesos_actor.protocol.space import UNLIMITED_BYTES
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst")
 """The suffixes of file names that are unpacked as tar archives."""
@@ -100,8 +101,12 @@ class FetchTarget:
             raise FetchError(f"{'/'.join(parts)!r}: {str(error)!r} on its way is {kind}") from None
 
     def _spend(self, size_bytes: int) -> None:
+        self.check_budget(size_bytes)
         self.left_bytes -= size_bytes
-        if self.left_bytes < 0:
+
+    def check_budget(self, size_bytes: int) -> None:
+        """Raise FetchError if so much more may not be written."""
+        if size_bytes > self.left_bytes:
             raise FetchError(f"more than {self._bound_bytes} bytes, the bound for what is fetched here")
 
     def _give(self, descriptor: int, mode: int, mtime_ns: int = 0) -> None:
@@ -206,6 +211,8 @@ class ArchiveRequest(msgspec.Struct, frozen=True, kw_only=True):
     user: tuple[int, int, list[int]] | None
     """The (uid, gid, groups) to run as; None: the agent's."""
     entry_bytes: int = 0
+    spare_bytes: int = UNLIMITED_BYTES
+    """How much the disk can take."""
 
 
 class Unpacked(msgspec.Struct, frozen=True):

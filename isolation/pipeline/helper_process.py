@@ -28,6 +28,7 @@ import msgspec
 from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.images.tar import ByteSource
 from mesos_actor.isolation.pipeline.forked_helper import ForkedHelper, Zygote
+from mesos_actor.protocol.space import fit_error
 from mesos_actor.runtime.own_python import own_python, with_packages
 
 MAX_SECONDS = 1_800
@@ -36,6 +37,8 @@ being piped in.
 """
 NICENESS = 15
 """The default nice value of a helper process."""
+COPIES_OF_DOWNLOAD = 2
+"""How often a download is on the disk for a moment: as it has arrived, and in the sandbox."""
 MAX_FETCHED_BYTES = 16 << 30
 """The most bytes that are fetched into one sandbox, whatever the task's `disk`."""
 TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
@@ -53,12 +56,28 @@ which must then clear new pages for the next.
 
 class FetchError(Exception):
     """The error raised when a URI or an image's layer cannot be fetched or unpacked. `full`: because a disk
-    was full.
+    was full. `wanted_bytes`: how much of that disk would have to be free; 0 if that is not known.
     """
 
-    def __init__(self, text: str, full: bool = False) -> None:
+    def __init__(self, text: str, full: bool = False, wanted_bytes: int = 0) -> None:
         super().__init__(text)
         self.full = full
+        self.wanted_bytes = wanted_bytes
+
+
+class NoSpace(FetchError):
+    """The error raised in place of writing what is known not to fit on the disk."""
+
+    def __init__(self, needed_bytes: int, available_bytes: int) -> None:
+        super().__init__(f"the host's disk has no space for it: {fit_error(needed_bytes, available_bytes)}", full=True)
+        self.needed_bytes = needed_bytes
+        self.available_bytes = available_bytes
+
+
+def check_fit(needed_bytes: int, available_bytes: int) -> None:
+    """Raise NoSpace unless so much can be written."""
+    if fit_error(needed_bytes, available_bytes):
+        raise NoSpace(needed_bytes, available_bytes)
 
 
 class TooLarge(FetchError):
@@ -128,6 +147,8 @@ def run_in_helper(
         raise SourceAway(answer["away"])
     if "too_large" in answer:
         raise TooLarge(answer["too_large"])
+    if "no_space" in answer:
+        raise NoSpace(*answer["no_space"])
     if "error" in answer:
         raise FetchError(answer["error"], answer["full"])
     return answer["result"]
@@ -227,6 +248,8 @@ def answer(
         told = {"away": str(error)}
     except TooLarge as error:
         told = {"too_large": str(error)}
+    except NoSpace as error:
+        told = {"no_space": (error.needed_bytes, error.available_bytes)}
     except FetchError as error:
         told = {"error": str(error), "full": error.full}
     except MemoryError:

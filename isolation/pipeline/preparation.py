@@ -90,7 +90,7 @@ def _needs_fetcher(launch: LaunchContainer) -> bool:
 
 
 def _explain(error: FetchError) -> IsolatorError:
-    return IsolatorError("fetch-full" if error.full else "fetch", str(error))
+    return IsolatorError("fetch-full" if error.full else "fetch", str(error), error.wanted_bytes)
 
 
 @contextlib.contextmanager

@@ -161,7 +161,8 @@ class Pulls:
             with pull.context.entered(), cancelled_by(pull.context.cancelled):
                 self._pull_image(launch)
         except IsolatorError as error:
-            return IsolatorError(error.reason, error.text)  # its traceback would keep all data that was read
+            # Its traceback would keep all data that was read.
+            return IsolatorError(error.reason, error.text, error.wanted_bytes)
         except (MesosActorError, OSError, ValueError) as error:
             return IsolatorError("fetch", f"image {pull.key.image!r}: {error}")
         except Exception as error:  # noqa: BLE001 - a bug of ours must not leave the waiters without an answer

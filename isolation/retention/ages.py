@@ -15,13 +15,14 @@ import heapq
 import math
 import os
 from collections import deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
 from mesos_actor.isolation.curve_files import CurveFiles
+from mesos_actor.isolation.disk.inputs import remove_notes_of_job
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
 from mesos_actor.protocol.ids import ContainerId
 
@@ -85,27 +86,44 @@ class SandboxAges:
         """The sandboxes of ended containers at the last scan. Whoever removes one subtracts it."""
         self.in_use: Collection[str] = ()
         """The sandboxes that lose their stamps, such as one whose task has ended while its group still writes there."""
+        self.overdue: list[ContainerId] = []
+        """The spared sandboxes that were due at the last scan of `take_due`."""
         self._sandboxes = sandboxes_of(work_dir)
         self._stamps = work_dir / "sandbox-ends"
+        self._work_dir = work_dir
         self._curves = CurveFiles(work_dir)
         self._on_error = on_error
         self._oldest: deque[EndedSandbox] = deque()
         #: How many of the last scan's directories the collections since have not made up for.
         self._scanned = 0
 
-    def take_due(self, now_s: float, max_age_s: float, is_kept: Callable[[str], bool], most: int) -> list[EndedSandbox]:
-        """Return and forget the `most` oldest sandboxes that have reached `max_age_s`. Scans if it is time to."""
+    def take_due(
+        self, now_s: float, max_age_s: float, is_kept: Callable[[str], bool], most: int, spared: Container[str] = ()
+    ) -> list[EndedSandbox]:
+        """Return and forget the `most` oldest sandboxes that have reached `max_age_s`. Scans if it is time to. The
+        `spared` ones age too, but are never returned."""
         newest_s = now_s - max_age_s
         self._scanned -= SCANNED_PER_COLLECTION
         if self._scanned <= 0:
-            self._oldest = deque(heapq.nsmallest(MAX_REMEMBERED, self.scan(now_s, newest_s, is_kept)))
+            ended = self._without_spared(self.scan(now_s, newest_s, is_kept), spared, newest_s)
+            self._oldest = deque(heapq.nsmallest(MAX_REMEMBERED, ended))
 
         due: list[EndedSandbox] = []
         while self._oldest and self._oldest[0].stamp.ended_s <= newest_s and len(due) < most:
             due.append(self._oldest.popleft())
         if due and not self._oldest:
             self._scanned = 0  # those that are not remembered may be due next
-        return due
+        return [sandbox for sandbox in due if sandbox.name not in spared]
+
+    def _without_spared(
+        self, ended: Iterable[EndedSandbox], spared: Container[str], newest_s: float
+    ) -> Iterator[EndedSandbox]:
+        self.overdue = []
+        for sandbox in ended:
+            if sandbox.name not in spared:
+                yield sandbox
+            elif sandbox.stamp.ended_s <= newest_s:
+                self.overdue.append(sandbox.name)
 
     def scan_soon(self) -> None:
         """Let the next collection begin with a scan."""
@@ -127,6 +145,7 @@ class SandboxAges:
             with contextlib.suppress(OSError):  # it has sandboxes that are in use
                 if not stamps and framework.stat().st_mtime < empty_since_s:
                     Path(framework).rmdir()
+                    remove_notes_of_job(self._work_dir, framework.name)
                     self._remove_old_curves(framework.name, (), math.inf, is_kept)
 
     def _remove_old_curves(

@@ -16,15 +16,23 @@ from pathlib import Path
 
 from mesos_actor.isolation.checkpoint_links import remove_link
 from mesos_actor.isolation.curve_files import CurveFiles
+from mesos_actor.isolation.disk.inputs import remove_note
 from mesos_actor.isolation.disk.space import space_of
 from mesos_actor.isolation.disk.usage import DiskUsage, DiskWalk
 from mesos_actor.isolation.inside import remove_tree
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of, sandboxes_of
 from mesos_actor.isolation.retention.ages import SandboxAges
-from mesos_actor.isolation.retention.removals import Removals
+from mesos_actor.isolation.retention.removals import Cause, Removals
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
-from mesos_actor.protocol.messages.containers import CollectGarbage, GarbageCollected, MakeRoom, RoomMade
+from mesos_actor.protocol.messages.containers import (
+    CollectGarbage,
+    GarbageCollected,
+    MakeRoom,
+    RemoveSandboxes,
+    RoomMade,
+    SandboxesRemoved,
+)
 from mesos_actor.protocol.retention import HEADROOM_MIN_AGE_S, HEADROOM_SHARE, Action, decide_what_goes, wanted_space
 
 MAX_DELETIONS = 10_000
@@ -78,7 +86,8 @@ class Collector:
         """Remove the sandboxes whose time is over, and old ones that take the headroom."""
         self._usages.clear()
         is_kept = self._keeping(request.keep)
-        due = self._ages.take_due(time.time(), request.max_age_ms / 1_000, is_kept, MAX_DELETIONS)
+        unfetched = _names_of(request.unfetched)
+        due = self._ages.take_due(time.time(), request.max_age_ms / 1_000, is_kept, MAX_DELETIONS, unfetched)
         removed = []
         failed = 0
         for sandbox in due:
@@ -86,7 +95,7 @@ class Collector:
                 continue
             if not os.path.lexists(sandbox.path):
                 self._ages.count -= 1
-            elif self._remove(sandbox.path, is_for_room=False):
+            elif self._remove(sandbox.path, Cause.AGE):
                 removed.append(sandbox.name)
                 self.hurry.wait(min(1 / DELETIONS_PER_S, MAX_PAUSES_S / len(due)))
             else:
@@ -99,7 +108,27 @@ class Collector:
             self.errors.append(f"{error.filename}: {error.strerror}")
 
         self._save_removals()
-        return GarbageCollected(tuple(removed), failed, self._ages.count, self._find_vanished(request.frameworks))
+        vanished = self._find_vanished(request.frameworks)
+        overdue = tuple(ContainerId(unfetched[name]) for name in self._ages.overdue if name in unfetched)
+        return GarbageCollected(tuple(removed), failed, self._ages.count, vanished, overdue)
+
+    def remove_job(self, request: RemoveSandboxes) -> SandboxesRemoved:
+        """Remove those of a job's sandboxes that are not in use."""
+        self.hurry.clear()
+        try:
+            paths = list((sandboxes_of(self._work_dir) / directory_name("id", request.framework_id)).iterdir())
+        except (InvalidInput, FileNotFoundError):
+            paths = []
+        except OSError as error:
+            self.errors.append(f"{error.filename}: {error.strerror}")
+            return SandboxesRemoved(request.operation_id, (), left=1)
+
+        is_kept = self._keeping(request.keep)
+        unused = (path for path in paths if not is_kept(path.name))
+        removed = tuple(ContainerId(path.name) for path in unused if self._remove(str(path), Cause.REQUEST))
+        self._save_removals()
+        self._ages.scan_soon()
+        return SandboxesRemoved(request.operation_id, removed, left=len(paths) - len(removed))
 
     def _keep_headroom(self, collection: CollectGarbage) -> tuple[ContainerId, ...]:
         space = space_of(self._work_dir)
@@ -135,7 +164,7 @@ class Collector:
         for framework_id, name in request.discard:
             with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
                 path = sandbox_of(self._work_dir, framework_id, name)
-                if os.path.lexists(path) and not self._is_live(name) and self._remove(path, is_for_room=True):
+                if os.path.lexists(path) and not self._is_live(name) and self._remove(path, Cause.FULL_DISK):
                     discarded.append(name)
         return discarded
 
@@ -161,8 +190,10 @@ class Collector:
         for name in decision.containers:
             if self._free(request) >= wanted or self.stop.is_set():  # whoever filled the disk may have cleaned up
                 break
-            if self._remove(paths[name], is_for_room=True):
+            if self._remove(paths[name], Cause.FULL_DISK):
                 removed.append(name)
+        if request.is_exact:  # the caches may have held only what the launch itself has downloaded
+            return RoomMade(tuple(removed), has_freed=self._free(request) >= wanted)
         return RoomMade(tuple(removed), has_freed or bool(removed))
 
     def _size_of(self, request: MakeRoom, paths: dict[ContainerId, str], name: ContainerId) -> int:
@@ -215,14 +246,15 @@ class Collector:
             self._usages[path] = DiskUsage(usage.used_bytes, usage.entries + 1)
         return self._usages[path]
 
-    def _remove(self, path: str, is_for_room: bool) -> bool:
-        self.removals.add(path, time.time(), is_for_room)
+    def _remove(self, path: str, cause: Cause) -> bool:
+        self.removals.add(path, time.time(), cause)
         with contextlib.suppress(OSError):  # tried again, and reported, when the deletions have made space
             self.removals.save()
 
         CurveFiles(self._work_dir).remove(path)
         with contextlib.suppress(OSError):  # a note without its sandbox is never read
             remove_link(path)
+            remove_note(path)
         is_gone = remove_tree(Path(path), self.stop.is_set)
         if not is_gone:
             self.errors.append(path)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import enum
+
 from mesos_actor.isolation.retention.tombstones import TombstoneFiles
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import Removal
@@ -11,18 +13,26 @@ MAX_UNSAVED = 100_000
 _FILES = TombstoneFiles("removed-sandboxes", "<IB11x")  # 32 bytes with the key, so no record straddles two blocks
 
 
+class Cause(enum.IntEnum):
+    """Why a sandbox is removed. The numbers are stored."""
+
+    AGE = 0
+    FULL_DISK = 1
+    REQUEST = 2
+
+
 class Removals:
     """The record of when and why sandboxes were removed. One thread may change it, while any thread reads. Sandboxes
     are named by their paths.
     """
 
     def __init__(self) -> None:
-        self._unsaved: dict[str, tuple[int, bool]] = {}
+        self._unsaved: dict[str, tuple[int, Cause]] = {}
 
-    def add(self, sandbox: str, now_s: float, is_for_room: bool) -> None:
+    def add(self, sandbox: str, now_s: float, cause: Cause) -> None:
         """Note a removal in memory, since a full disk may have no space for the note yet."""
         if len(self._unsaved) < MAX_UNSAVED:
-            self._unsaved[sandbox] = (int(now_s), is_for_room)
+            self._unsaved[sandbox] = (int(now_s), cause)
 
     def save(self) -> None:
         """Write the notes. Raises OSError, and keeps the rest for the next call."""
@@ -37,5 +47,5 @@ class Removals:
 
     def find(self, sandbox: str, container_id: ContainerId) -> Removal:
         """Return what is known about a sandbox that does not exist."""
-        removed_s, is_for_room = self._unsaved.get(sandbox) or _FILES.find(sandbox) or (0, False)
-        return Removal(container_id, removed_s, bool(is_for_room))
+        removed_s, cause = self._unsaved.get(sandbox) or _FILES.find(sandbox) or (0, Cause.AGE)
+        return Removal(container_id, removed_s, is_for_room=cause == Cause.FULL_DISK, is_deleted=cause == Cause.REQUEST)

@@ -22,7 +22,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from mesos_actor.isolation.confinement.id_ranges import IdRanges
-from mesos_actor.isolation.disk.fullness import lacking
+from mesos_actor.isolation.disk.fullness import lacking, marks, spare_bytes
 from mesos_actor.isolation.disk.space import space_of, sync_file_system
 from mesos_actor.isolation.transfer.owners import Owners, describe_accounts
 from mesos_actor.isolation.transfer.reading import read_volume, survey_volumes
@@ -31,7 +31,7 @@ from mesos_actor.isolation.transfer.writing import VolumeWriter
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.flow import MAX_WINDOW_BYTES, Download, Flow
 from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport
-from mesos_actor.protocol.resources.bundle import MIB
+from mesos_actor.protocol.space import fit_error
 from mesos_actor.transport.lane import LaneDialer, LaneListener
 from mesos_actor.transport.routing.routes import Routes
 
@@ -245,9 +245,10 @@ def _check_space(side: Side, survey: Survey) -> None:
         spaces[device] = space._replace(
             free_bytes=space.free_bytes - used_bytes, free_inodes=space.free_inodes - file_count
         )
-        what, _ = lacking(spaces[device], side.surroundings.low_bytes)
-        if what:
-            raise InvalidInput(
-                f"its disk lacks the {what} for {used_bytes // MIB:,} MiB in {file_count:,} files, with"
-                f" {space.free_bytes // MIB:,} MiB free; make space there, or choose another host"
-            )
+        low_bytes = side.surroundings.low_bytes
+        advice = "make space there, or choose another host"
+        if error := fit_error(used_bytes, spare_bytes(space, low_bytes)):
+            raise InvalidInput(f"its disk lacks the space: {error}; {advice}")
+        if lacking(spaces[device], low_bytes)[0] == "inodes":
+            spare_files = max(0, space.free_inodes - marks(space, low_bytes)[1])
+            raise InvalidInput(f"its disk lacks the inodes for {file_count:,} files, with {spare_files:,}; {advice}")

@@ -303,6 +303,8 @@ class ContainerFailed(Message, frozen=True):
     reason: str
     text: str
     port: int = 0
+    wanted_bytes: int = 0
+    """For `fetch-full`: how much of the disk would have to be free; 0 if that is not known."""
 
 
 class ContainerExited(Message, frozen=True):
@@ -521,6 +523,8 @@ class ListFiles(Message, frozen=True):
     """The `next` of the previous page."""
     agent_id: Id[AgentId] = AgentId("")
     """The agent from whose saved results the leader answers, as in ReadFile."""
+    only_results: bool = False
+    """Leave out what the task has not made: its unchanged inputs, its /tmp, and the agent's own files."""
 
 
 class FileList(Message, frozen=True):
@@ -548,7 +552,9 @@ class Removal(Value, frozen=True):
     removed_s: int = 0
     """Unix time; 0 if the agent has no record of the sandbox."""
     is_for_room: bool = False
-    """Whether a full disk was the cause. Otherwise the sandbox's time was over."""
+    """Whether a full disk was the cause. Otherwise the sandbox's time was over, or it `is_deleted`."""
+    is_deleted: bool = False
+    """Whether a user has asked for it."""
 
 
 class FindRemovals(Message, frozen=True):
@@ -569,11 +575,13 @@ class RemovalsFound(Message, frozen=True):
     operation_id: Id[OperationId]
     removals: Few[Removal] = ()
     kept_ms: int = 0
+    unfetched: Few[Id[ContainerId]] = ()
+    """The job's sandboxes among those asked for that stay until their output files are fetched."""
 
 
 class ResultsFetched(Message, frozen=True):
-    """A message to an agent that a job's owner has fetched the output files of these containers, so a full disk may
-    take their sandboxes like any others. Answer: FetchNoted.
+    """A message to an agent, or about saved results to the leader, that a job's owner has fetched the output files of
+    these containers. From then on they expire like any other files. Answer: FetchNoted.
     """
 
     operation_id: Id[OperationId]
@@ -582,9 +590,28 @@ class ResultsFetched(Message, frozen=True):
 
 
 class FetchNoted(Message, frozen=True):
-    """An agent's acknowledgement that a job's output files were fetched. It answers ResultsFetched."""
+    """The acknowledgement that a job's output files were fetched. It answers ResultsFetched."""
 
     operation_id: Id[OperationId]
+    may_be_saved: bool = False
+    """Whether the masters may have a copy, so that the leader must be told too."""
+
+
+class RemoveSandboxes(Message, frozen=True):
+    """A request to remove a job's sandboxes, apart from `keep`, because a user wants that. Answer: SandboxesRemoved."""
+
+    operation_id: OperationId
+    framework_id: FrameworkId
+    keep: tuple[ContainerId, ...] = ()
+
+
+class SandboxesRemoved(Message, frozen=True):
+    """The reply to RemoveSandboxes."""
+
+    operation_id: OperationId
+    removed: tuple[ContainerId, ...]
+    left: int = 0
+    """The number of the job's sandboxes that are in use, or could not be removed."""
 
 
 class CollectGarbage(Message, frozen=True):
@@ -595,9 +622,9 @@ class CollectGarbage(Message, frozen=True):
     max_age_ms: int
     keep: tuple[ContainerId, ...] = ()
     frameworks: tuple[FrameworkId, ...] = ()
-    """The frameworks whose owners the agent remembers."""
+    """The frameworks of which the agent remembers anything."""
     unfetched: tuple[ContainerId, ...] = ()
-    """The sandboxes with the only copy of declared output files, which are not removed just for headroom."""
+    """The sandboxes with unfetched output files, which are removed neither for their age nor for headroom."""
 
 
 class GarbageCollected(Message, frozen=True):
@@ -610,22 +637,28 @@ class GarbageCollected(Message, frozen=True):
     """The number of sandboxes of ended containers that are left."""
     vanished: tuple[FrameworkId, ...] = ()
     """Those of the request's `frameworks` of which nothing is left to read."""
+    overdue: tuple[ContainerId, ...] = ()
+    """Those of the request's `unfetched` that have outlasted `max_age_ms`."""
 
 
 class MakeRoom(Message, frozen=True):
     """A request to free disk space by the rules of protocol/retention.py. `keep` are in use. Answer: RoomMade."""
 
     wanted: int
-    """How much shall be free: bytes, or inodes with `counts_inodes`. For a launch, this is only an upper bound."""
+    """How much shall be free: bytes, or inodes with `counts_inodes`. For a launch, this is only an upper bound,
+    unless it `is_exact`.
+    """
     counts_inodes: bool = False
     is_for_launch: bool = False
     keep: tuple[ContainerId, ...] = ()
     unfetched: tuple[ContainerId, ...] = ()
-    """The sandboxes with the only copy of declared output files."""
+    """The sandboxes with unfetched output files."""
     discard: tuple[tuple[FrameworkId, ContainerId], ...] = ()
     """Sandboxes that go in any case: their containers were killed for space, or did not start for lack of space."""
     excesses: tuple[tuple[ContainerId, int], ...] | None = None
     """How far each running container is above its disk request. None: spare running tasks and unfetched results."""
+    is_exact: bool = False
+    """Whether less than `wanted` is of no use."""
 
 
 class RoomMade(Message, frozen=True):
@@ -633,7 +666,7 @@ class RoomMade(Message, frozen=True):
 
     removed: tuple[ContainerId, ...] = ()
     has_freed: bool = False
-    """Whether anything has gone besides the request's `discard`."""
+    """Whether anything has gone besides the request's `discard`; for an exact request, whether it is met."""
     to_kill: ContainerId = ContainerId("")
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Data, Few, Id, Many, Text
@@ -26,6 +28,12 @@ class ResultPiece(Value, frozen=True):
     """False: the sandbox has only logs, which may be deleted early."""
     team: Id[str] = ""
     """Set by the leader: whose share of the space it takes."""
+    announced_bytes: int | None = None
+    """In the first piece of a sandbox: the size of all its files that are saved."""
+    is_leftover: bool = False
+    """Whether it is of the files that a batch has left without declaring them, which get less of the space."""
+    may_expire: bool = False
+    """Whether the sandbox has no output files that wait to be fetched."""
 
 
 class SaveResults(Message, frozen=True):
@@ -42,6 +50,69 @@ class ResultsSaved(Message, frozen=True):
 
     operation_id: Id[OperationId]
     refused: Few[tuple[Id[ContainerId], Text]] = ()
+
+
+class JobResults(Value, frozen=True):
+    """A count of one job's results on an agent or a master."""
+
+    framework_id: Id[FrameworkId]
+    owner: FrameworkInfo
+    tasks: int
+
+
+class ReportResults(Message, frozen=True):
+    """An agent's report to the leader of the unfetched output files that their owners must hear of. It replaces the
+    agent's last one, and has no answer.
+    """
+
+    old: Few[JobResults] = ()
+    """Those that have outlasted `gc_delay`."""
+    lost: Few[JobResults] = ()
+    """Those that a full disk has taken."""
+
+
+class DeleteResults(Message, frozen=True):
+    """A client's request to an agent to delete a job's sandboxes, or to the leader to delete the job's saved results.
+    Answer: ResultsDeleted.
+    """
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+
+
+class ResultsDeleted(Message, frozen=True):
+    """The reply to DeleteResults."""
+
+    operation_id: Id[OperationId]
+    tasks: int = 0
+    """The number of tasks whose files were deleted."""
+    problem: Text = ""
+    """Why some files may be left."""
+    agents: Many[Id[AgentId]] = ()
+    """From the leader: the agents that have reported results of the job."""
+
+
+class AskSavedJobs(Message, frozen=True):
+    """The leader's request about whole jobs among the saved results. It travels like AskArchive. Answer: SavedJobs."""
+
+    operation_id: Id[OperationId]
+    action: Literal["find-old", "mark-fetched", "delete"]
+    framework_id: Id[FrameworkId] = FrameworkId("")
+    containers: Few[Id[ContainerId]] = ()
+    """For `mark-fetched`."""
+    client: Id[Address] = Address("")
+    principal: Id[Principal] = Principal("")
+    is_authorized: bool = False
+    """False: change nothing, and only find the job, whose owner decides who may."""
+
+
+class SavedJobs(Message, frozen=True):
+    """The reply to AskSavedJobs, with the jobs that it has found or changed."""
+
+    question: AskSavedJobs
+    jobs: Many[JobResults] = ()
+    silent_masters: int = 0
+    """The number of masters whose stores have not answered, which are a minority."""
 
 
 class SendWorkdir(Message, frozen=True):

@@ -5,7 +5,6 @@ Source: Kubernetes' containerLogMaxSize and containerLogMaxFiles (10 MiB, 5); Me
 
 from __future__ import annotations
 
-import posixpath
 from collections.abc import Iterable
 
 from mesos_actor.protocol.errors import InvalidInput
@@ -76,8 +75,9 @@ def output_limit(task: OutputLimit, agent: OutputLimit, volume_bytes: int, disk_
 
 def whole_streams(results: Iterable[str]) -> tuple[str, ...]:
     """Return the streams that are among a command's declared `results`, and so are never rotated."""
-    paths = {posixpath.normpath(path) for path in results}
-    return tuple(stream for stream in ("stdout", "stderr") if stream in paths or "." in paths)
+    paths = {tuple(part for part in path.split("/") if part not in ("", ".")) for path in results}
+    has_whole_sandbox = () in paths
+    return tuple(stream for stream in ("stdout", "stderr") if has_whole_sandbox or (stream,) in paths)
 
 
 def head_of(beginning: bytes) -> bytes:

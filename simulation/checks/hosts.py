@@ -10,7 +10,14 @@ from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId,
 from mesos_actor.protocol.messages.agents import KillTask, RunTasks, ShutdownFramework, Vacated
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
-from mesos_actor.protocol.messages.containers import LaunchContainer, ReadFile
+from mesos_actor.protocol.messages.containers import (
+    CollectGarbage,
+    GarbageCollected,
+    LaunchContainer,
+    ReadFile,
+    ResultsFetched,
+)
+from mesos_actor.protocol.messages.jobs import KIND_LABEL
 from mesos_actor.protocol.messages.scheduler import Subscribed, Teardown, Update
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.ownership import DRAIN, TRUSTED
@@ -237,21 +244,26 @@ class EveryHostIsLastOut(ClusterInvariant):
 
 class ResultsOutliveHosts(ClusterInvariant):
     """Invariant: when an agent reports its results as saved, a majority of the masters has the end of each declared
-    file of its finished tasks. Runs in which a master's disk was wiped, or the masters changed, are not judged.
+    file of its finished tasks, and of every other file of a batch's finished task. Runs in which a master's disk was
+    wiped, or the masters changed, are not judged.
     """
 
     name = "results-outlive-hosts"
-    looks_at = (LaunchContainer, Vacated)
+    looks_at = (RunTasks, LaunchContainer, Vacated)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self._commands: dict[ContainerId, Command] = {}
+        self._batches: set[FrameworkId] = set()
         self._founders = len(sim.masters)
 
     def look(self, event: Event) -> None:
         message = event.message
-        if isinstance(message, LaunchContainer) and message.command.results:
-            self._commands[message.container_id] = message.command
+        if isinstance(message, RunTasks) and message.framework.labels.get(KIND_LABEL) == "batch":
+            self._batches.add(message.framework_id)
+        elif isinstance(message, LaunchContainer):
+            if message.command.results or message.framework_id in self._batches:
+                self._commands[message.container_id] = message.command
         elif isinstance(message, Vacated) and not message.problem:
             agent = self.agent_on(self.sim.world.nodes.get(node_of(Address(event.sender)), ""))
             has_changed = len(self.sim.masters) != self._founders or any(master.wipes for master in self.sim.masters)
@@ -266,8 +278,37 @@ class ResultsOutliveHosts(ClusterInvariant):
 
             files = agent.survivors.files.get((task.framework_id, task.container_id), {})
             paths = {result_path(pattern, command.env.get(INDEX, ""), task.task_id) for pattern in command.results}
+            if task.framework_id in self._batches and not command.output.is_attached:
+                paths.update(path for path, content in files.items() if content)
             for path in sorted(paths.intersection(files)):
                 read = ReadFile(task.container_id, task.framework_id, path, -1, 1, agent_id=agent.agent_id)
                 copies = sum(bool(ResultStore(master.results.connection).find(read)) for master in self.sim.masters)
                 if 2 * copies <= len(self.sim.masters):
                     self.fail(f"{agent.agent_id} may leave, but only {copies} masters have {path} of {task.task_id}")
+
+
+class UnfetchedResultsStay(ClusterInvariant):
+    """Invariant: no sandbox expires while its finished task has declared files that nobody has fetched."""
+
+    name = "unfetched-results-stay"
+    looks_at = (LaunchContainer, ResultsFetched, CollectGarbage, GarbageCollected)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        self._unfetched: set[ContainerId] = set()
+        self._finished: set[ContainerId] = set()
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, LaunchContainer) and message.command.results:
+            self._unfetched.add(message.container_id)
+        elif isinstance(message, ResultsFetched):
+            self._unfetched.difference_update(message.containers)
+        elif isinstance(message, CollectGarbage) and self._unfetched:
+            agent = self.agent_on(event.host)
+            ended = agent.actor.workload.ended if agent is not None and agent.up else ()
+            self._finished |= {task.container_id for task in ended if task.state is TaskState.FINISHED}
+            self._finished &= self._unfetched
+        elif isinstance(message, GarbageCollected):
+            for name in sorted(self._finished.intersection(message.removed, self._unfetched)):
+                self.fail(f"the sandbox {name} has expired, and nobody has fetched its output files")

@@ -194,6 +194,7 @@ class Exemption(enum.Enum):
 
     # Why a finished task's files may go early.
     DISK_WAS_FULL = "reference/settings.md", "Only a full disk ends this time early."
+    FILES_WERE_DELETED = "reference/retention.md", "Only a job's owner and an operator may delete the job's files."
 
     def __init__(self, page: str, sentence: str) -> None:
         self.page = page

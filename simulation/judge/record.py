@@ -51,6 +51,8 @@ class FileLoss(msgspec.Struct, frozen=True):
     explanation: str = ""
     """The reason that the owner is given when she reads the files; empty if she is given none."""
     was_disk_full: bool = False
+    was_requested: bool = False
+    """Whether a user has deleted the files."""
 
 
 class Span(msgspec.Struct, frozen=True):

@@ -30,6 +30,8 @@ def _is_early(facts: Facts, process: Process, loss: FileLoss) -> bool:
 
 
 def _excuse_of_loss(loss: FileLoss) -> Exemption | None:
+    if loss.was_requested:
+        return Exemption.FILES_WERE_DELETED
     return Exemption.DISK_WAS_FULL if loss.was_disk_full else None
 
 

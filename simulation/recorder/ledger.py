@@ -278,7 +278,9 @@ def _file_loss_of(agent: SimAgent, launch: LaunchContainer) -> FileLoss | None:
 
     removal = agent.survivors.removals.get(launch.container_id)
     explanation = removal_error(removal) if removal and lost.is_removed else ""
-    return FileLoss(seconds_of(lost.time_us), explanation, lost.was_disk_full)
+    return FileLoss(
+        seconds_of(lost.time_us), explanation, lost.was_disk_full, removal is not None and removal.is_deleted
+    )
 
 
 def _keep_history(agent: SimAgent) -> None:

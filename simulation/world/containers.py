@@ -44,9 +44,11 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
     Removal,
     RemovalsFound,
+    RemoveSandboxes,
     RenewLease,
     ReportCondition,
     RoomMade,
+    SandboxesRemoved,
     SyncFiles,
     SyncOutput,
     UpdateContainer,
@@ -642,6 +644,8 @@ class FakeSandbox(BasePort):
             self._outlet.send(sender, self._collect(message))
         elif isinstance(message, MakeRoom) and principal == LOCAL:
             self._outlet.send(sender, self._make_space(message))
+        elif isinstance(message, RemoveSandboxes) and principal == LOCAL:
+            self._outlet.send(sender, self._remove_job(message))
         elif isinstance(message, FindRemovals) and principal == LOCAL:
             removals = filter(None, map(self._survivors.removals.get, message.containers))
             self._outlet.send(sender, RemovalsFound(message.operation_id, tuple(removals)))
@@ -690,12 +694,23 @@ class FakeSandbox(BasePort):
         return FileList(message.operation_id, entries, is_directory=not message.path)
 
     def _collect(self, request: CollectGarbage) -> GarbageCollected:
-        removed = self._expired(request)
+        unfetched = set(request.unfetched)
+        expired = self._expired(request)
+        removed = [name for name in expired if name not in unfetched]
+        overdue = tuple(name for name in expired if name in unfetched)
         self._remove(removed, is_for_room=False)
 
         present = {framework_id for framework_id, _ in self._survivors.files}
         vanished = tuple(framework_id for framework_id in request.frameworks if framework_id not in present)
-        return GarbageCollected(tuple(removed), 0, len(self._survivors.ended_us), vanished)
+        return GarbageCollected(tuple(removed), 0, len(self._survivors.ended_us), vanished, overdue)
+
+    def _remove_job(self, request: RemoveSandboxes) -> SandboxesRemoved:
+        names = {name for job, name in self._survivors.files if job == request.framework_id}
+        removed = [name for name in self._ended(request.keep) if name in names]
+        self._remove(removed, is_for_room=False)
+        for name in removed:
+            self._survivors.removals[name] = msgspec.structs.replace(self._survivors.removals[name], is_deleted=True)
+        return SandboxesRemoved(request.operation_id, tuple(removed), len(names) - len(removed))
 
     def _expired(self, request: CollectGarbage) -> list[ContainerId]:
         newest_us = self._true_us() - request.max_age_ms * 1_000

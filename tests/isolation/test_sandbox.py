@@ -42,7 +42,9 @@ from mesos_actor.protocol.messages.containers import (
     ReadFile,
     Removal,
     RemovalsFound,
+    RemoveSandboxes,
     RoomMade,
+    SandboxesRemoved,
 )
 from mesos_actor.protocol.messages.http import InspectPath
 from mesos_actor.runtime.removal_text import removal_error
@@ -255,6 +257,34 @@ def test_link_that_stays_inside_is_followed(files: Files) -> None:
 @pytest.mark.parametrize("container", ["..", ".", "", "a/b", "a\0"])
 def test_container_that_is_no_name_is_refused(files: Files, container: str) -> None:
     assert files.read("stdout", container=container).error.startswith("container_id: ")
+
+
+def test_an_unfetched_sandbox_is_reported_in_place_of_its_removal(files: Files) -> None:
+    files.make(A, age_s=100)
+    files.make(B, age_s=100)
+
+    answer = files.ask(CollectGarbage(50_000, unfetched=(A,)))
+
+    assert answer == GarbageCollected((B,), pending=1, overdue=(A,))
+    assert files.collect(50_000) == {A}
+
+
+def test_a_jobs_sandboxes_are_deleted_on_request_unless_they_are_in_use(files: Files) -> None:
+    files.make(A)
+    files.make(B)
+
+    answer = files.ask(RemoveSandboxes(OperationId("d"), FRAMEWORK, keep=(B,)))
+
+    assert answer == SandboxesRemoved(OperationId("d"), (A,), left=1)
+    assert "has deleted the job's files" in files.read("stdout").error
+    assert files.read("stdout", container=B).data
+
+
+def test_a_launch_of_known_size_is_not_repeated_for_a_shrunk_cache_alone(files: Files) -> None:
+    files.make(A)
+    files.caches.append(lambda _missing_bytes: True)
+
+    assert files.ask(MakeRoom(1 << 60, is_for_launch=True, is_exact=True)) == RoomMade()
 
 
 def test_old_sandboxes_go_and_the_others_stay(files: Files) -> None:

@@ -21,6 +21,13 @@ def decide(ended: dict[str, int], running: dict[str, int] | None, has_caches: bo
     return decide_what_goes(request, MISSING, has_caches, names, ended.__getitem__)
 
 
+@pytest.mark.parametrize(("old_bytes", "action"), [(MISSING - 1, Action.NOTHING), (MISSING, Action.REMOVE_SANDBOXES)])
+def test_nothing_goes_for_a_launch_that_would_not_fit_afterwards(old_bytes: int, action: Action) -> None:
+    request = MakeRoom(MISSING, is_for_launch=True, is_exact=True)
+
+    assert decide_what_goes(request, MISSING, False, [ContainerId("old")], lambda _: old_bytes).action is action
+
+
 def test_caches_go_before_anything_else() -> None:
     assert decide({"old": 500, "result": 500}, {"task": 500}, has_caches=True) == Decision(Action.SHRINK_CACHES)
 

@@ -50,7 +50,7 @@ from mesos_actor.features.jobs.specs.cron import CronTiming
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.pmi.shell import link
 from mesos_actor.features.pools.spec import PoolFile
-from mesos_actor.features.results import saver, upload
+from mesos_actor.features.results import leftovers, saver, unfetched, upload
 from mesos_actor.features.slurm import listing
 from mesos_actor.features.slurm.request import Request as SlurmRequest
 from mesos_actor.features.slurm.shell.main import INTERNAL
@@ -155,7 +155,7 @@ JOBS = (
 CONTAINERS = (ExecContext, Assigned, DiskRecord, Endpoint, Layout, Peak, Stamp, Curve, StepRecord, _Bindings)
 IMAGES = (store.StoredImage, store._LayerRecord, store._Name)
 HISTORY = (history.HistoryRows, history.AccountingState, job_rows._Header, CondensedLog)
-RESULTS = (upload.Sandbox, saver._Saved, saver._Progress)
+RESULTS = (upload.Sandbox, saver._Saved, saver._Progress, leftovers.Leftover, unfetched.Loss)
 STORED = (*RECORDS.values(), *REGISTRY, *JOBS, *CONTAINERS, *IMAGES, *HISTORY, *RESULTS)
 PAYLOADS = (clients.Needs, clients.TimeRequest, jobs.JobPage, autoscaler.Reading, values.Manifest, Token)
 """What travels as text or bytes, so that no message declares its type."""

@@ -24,6 +24,7 @@ from mesos_actor.actors.conditions import lasting
 from mesos_actor.actors.constraints import parse_constraint
 from mesos_actor.actors.master_parts.access.visibility import Viewer
 from mesos_actor.actors.master_parts.inspection import endpoints
+from mesos_actor.actors.master_parts.inspection.problem_source import ProblemSource
 from mesos_actor.actors.master_parts.inspection.supply import HostSupply, HostWait, PossibleHosts
 from mesos_actor.actors.master_parts.inspection.wall_times import row_by_wall_clock
 from mesos_actor.actors.master_parts.scheduling import Forecasts, OfferBackoff, SchedulerCore
@@ -99,6 +100,7 @@ class View(msgspec.Struct, frozen=True):
     """The masters' conditions."""
     elected_us: int = 0
     supply: HostSupply | None = None
+    problem_source: ProblemSource | None = None
     outage_until_us: int = 0
     """The approximate time until which the leader gives up no agent, because most have fallen silent at once."""
     wall_clock: WallClock = WallClock()

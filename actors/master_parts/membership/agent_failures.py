@@ -471,7 +471,9 @@ class AgentFailures(TermPart):
             self.mark_unreachable(ctx, agent_id, why)
             return
 
-        losses = at_stake(agent, drain.lose) if agent.save_problem else volumes_at_stake(agent, drain.lose)
+        # A permanent host may return with its disk.
+        keeps_results = agent.save_problem or not agent.info.ephemeral
+        losses = at_stake(agent, drain.lose) if keeps_results else volumes_at_stake(agent, drain.lose)
         if losses:
             self.mark_unreachable(ctx, agent_id, why)
         else:

@@ -33,7 +33,7 @@ from mesos_actor.protocol.messages.health import (
     PYTHON,
     UNCHECKED,
 )
-from mesos_actor.protocol.messages.hosts import HOST_STOPS
+from mesos_actor.protocol.messages.hosts import HOST_STOPS, RESULTS
 from mesos_actor.protocol.messages.registry import AgentRecord
 from mesos_actor.protocol.messages.values import Condition
 from mesos_actor.protocol.slowness import timings_text
@@ -323,6 +323,8 @@ def _held_removals(view: View) -> Iterator[Problem]:
             continue
 
         losses = at_stake(agent, cordon.drain.lose)
+        if isinstance(agent, AgentRecord) and not losses and RESULTS not in cordon.drain.lose:
+            losses = {RESULTS: "any results that it had not saved when it became unreachable"}
         if losses:
             options = [word for name in (*cordon.drain.lose, *losses) for word in ("--lose", name)]
             yield Problem(
@@ -330,7 +332,10 @@ def _held_removals(view: View) -> Iterator[Problem]:
                 severity="warning",
                 title=f"{agent.info.hostname} is not removed",
                 text=sentence(f"Removing the host would destroy {'; '.join(losses.values())}"),
-                remedy="Save volumes with `mesos-actor volume move`, or copy what you need and accept the loss.",
+                remedy=(
+                    "Save volumes with `mesos-actor volume move`. For results, make space on the masters, or copy what "
+                    "you need and `mesos-actor files delete` the job. Or accept the loss."
+                ),
                 command=command("gone", agent.agent_id, *options),
                 since_us=cordon.since_us,
                 agent_id=agent.agent_id,

@@ -27,7 +27,7 @@ def at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict
     losses = volumes_at_stake(agent, accepted)
     if isinstance(agent, AgentEntry) and RESULTS not in accepted:
         if agent.save_problem:
-            losses[RESULTS] = f"the output files of {agent.save_problem}"
+            losses[RESULTS] = f"the files of {agent.save_problem}"
         elif agent.has_unsaved_results and not agent.drained:
-            losses[RESULTS] = "output files that a drain would save"
+            losses[RESULTS] = "results that a drain would save"
     return losses

@@ -104,7 +104,8 @@ def drain(
 
     Services start replacements first and keep their min_instances; an instance with nowhere to go runs until the
     deadline. Python calls finish. Other tasks are killed at the deadline; batches run them again and count no retry.
-    Output files and the ends of logs are saved on the masters. The drain continues if this command ends.
+    What batches have left and the ends of other logs are saved on the masters.
+    The drain continues if this command ends.
     """
     if lose and not mark_gone:
         raise InvalidInput("--lose: only --mark-gone destroys anything; add --mark-gone, or leave --lose out")

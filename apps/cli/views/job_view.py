@@ -345,12 +345,15 @@ def _file_fields(files: KeptFiles) -> dict[str, str]:
     fields = {}
     if "kept_until_us" in files:
         fields["files"] = f"kept until {utc_text(files['kept_until_us'] / 1e6)}, unless a disk fills or a host leaves"
+    if "unfetched" in files:
+        fields["not fetched"] = f"the files of {files['unfetched']:,} of the tasks, which stay until they are fetched"
     if files["removed"]:
         (task_id, cause), *others = files["removed"].items()
         more = f" (and {len(others):,} more, which --json lists)" if others else ""
         fields["files gone"] = f"those of {task_id}: {cause}{more}"
     if "saved_until_us" in files:
         saved = f"whatever the masters have saved of these is kept until {utc_text(files['saved_until_us'] / 1e6)}"
+        saved += ", and output files until they are fetched"
         fields["hosts gone"] = f"with the sandboxes of {files['on_former_hosts']:,} of the tasks; {saved}"
     if files["unknown"]:
         fields["files unknown"] = f"for {files['unknown']:,} of the tasks, whose hosts do not answer"

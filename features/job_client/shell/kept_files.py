@@ -11,7 +11,7 @@ from mesos_actor.features.jobs.shell.tasks import read_hosts
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_FEW
-from mesos_actor.protocol.messages.containers import FindRemovals, Removal, RemovalsFound, ResultsFetched
+from mesos_actor.protocol.messages.containers import FetchNoted, FindRemovals, Removal, RemovalsFound, ResultsFetched
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.fan_out import fan_out
@@ -58,9 +58,12 @@ def _chunks(tasks: Sequence[LocatedTask]) -> Iterator[tuple[FrameworkId, tuple[C
             yield framework_id, containers[first : first + MAX_FEW]
 
 
+def _distinct(answers: Iterable[Message]) -> Iterable[RemovalsFound]:
+    return {answer.operation_id: answer for answer in answers if isinstance(answer, RemovalsFound)}.values()
+
+
 def _removals_in(answers: Iterable[Message]) -> dict[ContainerId, Removal]:
-    distinct = {answer.operation_id: answer for answer in answers if isinstance(answer, RemovalsFound)}
-    return {removal.container_id: removal for answer in distinct.values() for removal in answer.removals}
+    return {removal.container_id: removal for answer in _distinct(answers) for removal in answer.removals}
 
 
 async def find_removals(client: Client, tasks: Iterable[LocatedTask]) -> dict[ContainerId, Removal]:
@@ -75,8 +78,18 @@ async def find_removals(client: Client, tasks: Iterable[LocatedTask]) -> dict[Co
 
 
 async def report_fetched(client: Client, tasks: Iterable[LocatedTask]) -> None:
-    """Tell the hosts that these tasks' output files have arrived. A host that misses this only guards them longer."""
-    await _ask_hosts(client, tasks, ResultsFetched, PATIENCE_S)
+    """Tell the hosts that these tasks' output files have arrived, and the leader if they may be saved. Whoever misses
+    this keeps them, and `status` names them later."""
+    tasks = [task for task in {task["container_id"]: task for task in tasks}.values() if task["container_id"]]
+    answers = await _ask_hosts(client, tasks, ResultsFetched, PATIENCE_S)
+    unsaved = {name for name, answer in answers.items() if isinstance(answer, FetchNoted) and not answer.may_be_saved}
+
+    leader = None
+    for framework_id, containers in _chunks([task for task in tasks if task["container_id"] not in unsaved]):
+        leader = leader or await client.leader()
+        request = ResultsFetched(new_id(), framework_id, containers)
+        if not leader or await client.ask(leader, request, request.operation_id, PATIENCE_S) is None:
+            return
 
 
 async def describe_files(client: Client, tasks: Sequence[TaskRow]) -> KeptFiles:
@@ -85,12 +98,15 @@ async def describe_files(client: Client, tasks: Sequence[TaskRow]) -> KeptFiles:
     ended = [task for task in ended if may_have_written(task["state"], task["reason"])]
     answers = await _ask_hosts(client, ended, FindRemovals, PATIENCE_S)
     removals = _removals_in(answers.values())
+    unfetched = {name for answer in _distinct(answers.values()) for name in answer.unfetched}
 
     files: KeptFiles = {"removed": {}, "on_former_hosts": 0, "unknown": 0}
     for task in ended:
         answer = answers.get(task["container_id"])
         if task["container_id"] in removals:
             files["removed"][task["task_id"]] = removal_cause(removals[task["container_id"]])
+        elif task["container_id"] in unfetched:
+            files["unfetched"] = files.get("unfetched", 0) + 1
         elif isinstance(answer, RemovalsFound):
             until_us = _end_us(task) + answer.kept_ms * 1_000
             files["kept_until_us"] = min(until_us, files.get("kept_until_us", until_us))

@@ -1,8 +1,9 @@
 """The port `results` of a master, which replicates saved results and workdirs. It passes its own master's requests to
 all masters, and answers those of the others from its store alone.
 
-Pieces never change, so they need no order and no consensus. A piece is saved once a majority has it, and therefore it
-is lost if a majority lacks it. A master that was away asks the others for what it lacks, and copies only workdirs.
+An ended task's files never change, so their pieces need no order and no consensus. A piece is saved once a majority has
+it, and therefore it is lost if a majority lacks it. A master that was away asks the others for what it lacks, and
+copies only workdirs.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 
 from mesos_actor.features.history.shell.port import Database, Retention
 from mesos_actor.features.results.shell.catch_up import CatchUp
+from mesos_actor.features.results.shell.job_polls import JobPolls, answer_from
 from mesos_actor.features.results.shell.store import ResultStore
 from mesos_actor.features.results.workdirs import GONE
 from mesos_actor.protocol.ids import Address, ContainerId, OperationId, Principal
@@ -26,9 +28,11 @@ from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, FileLi
 from mesos_actor.protocol.messages.results import (
     ArchiveAnswer,
     AskArchive,
+    AskSavedJobs,
     CollectWorkdirs,
     ReadWorkdir,
     ResultsSaved,
+    SavedJobs,
     SaveResults,
     SendWorkdir,
 )
@@ -37,9 +41,12 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.protocol.space import UNLIMITED_BYTES
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 
-ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AskArchive, ArchiveAnswer, CollectWorkdirs), Sender.KEY_HOLDER)
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
+    (AskArchive, ArchiveAnswer, CollectWorkdirs, AskSavedJobs, SavedJobs), Sender.KEY_HOLDER
+)
 """The messages that the port accepts, and who may send each."""
 MAX_SAVES = 32
 """The most open save requests of all agents. Further ones are dropped, and their senders repeat them."""
@@ -53,6 +60,8 @@ EXPIRY_US = 5_000_000
 """The time after which a request that lacks the other masters' answers is forgotten."""
 PRUNE_US = 3_600_000_000
 """The interval at which expired results are deleted."""
+PRUNE_AGAIN_US = 10_000_000
+"""The shortest interval at which they are deleted to make space for a save. Each time visits all old unfetched ones."""
 _OWN = Address("")
 
 T = TypeVar("T")
@@ -99,7 +108,8 @@ class _Poll(Struct, eq=False):
 
 class ResultsPort:
     """The master's port that stores results and workdirs on a majority of the masters, and reads them back. The
-    arguments are those of `HistoryPort`. The database is opened at its first use.
+    arguments are those of `HistoryPort`. The database is opened at its first use. `spare_bytes` returns by how much it
+    may grow on its disk, and can raise OSError.
     """
 
     def __init__(
@@ -107,23 +117,28 @@ class ResultsPort:
         members: Callable[[], tuple[str, Sequence[str]]],
         make_database: Callable[[Outlet], Database],
         retention: Retention,
+        spare_bytes: Callable[[], int] = lambda: UNLIMITED_BYTES,
     ) -> None:
+        self._spare_bytes = spare_bytes
         self._members = members
         self._make_database = make_database
         self.retention = retention
         self._store: ResultStore | None = None
         self._polls: dict[Key, _Poll] = {}
         self._work = 0
+        self._pruned_us = 0
         self._catch_up = CatchUp(self._open_poll, self._use_store)
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         self._database = self._make_database(outlet)
+        self._job_polls = JobPolls(outlet, self._ask_store_of_jobs)
         self._pruning = outlet.call_later(PRUNE_US, self._prune)
 
     def close(self) -> None:
         self._pruning.cancel()
         self._polls.clear()
+        self._job_polls.close()
         self._database.close()
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
@@ -139,6 +154,12 @@ class ResultsPort:
             self._open_poll(message, partial(self._outlet.send, sender))
         elif isinstance(message, AskArchive):
             self._use_store(message, partial(self._answer_peer, sender))
+        elif isinstance(message, SavedJobs):
+            self._job_polls.count(sender, message)
+        elif isinstance(message, AskSavedJobs) and principal == LOCAL:
+            self._job_polls.open(sender, message, self._peers())
+        elif isinstance(message, AskSavedJobs):
+            self._ask_store_of_jobs(message, partial(self._outlet.send, sender))
 
     def _answer_peer(self, peer: Address, answer: ArchiveAnswer | None) -> None:
         if answer is not None:
@@ -229,18 +250,36 @@ class ResultsPort:
             self._work += 1
             self._run(partial(self._answer, question, self._outlet.now_us()), done)
 
+    def _ask_store_of_jobs(self, question: AskSavedJobs, then: Callable[[SavedJobs], None]) -> None:
+        """Carry out a request about whole jobs. A store that fails has no answer."""
+
+        def done(result: SavedJobs | str) -> None:
+            self._work -= 1
+            if isinstance(result, SavedJobs):
+                then(result)
+
+        if self._work < MAX_WORK:
+            self._work += 1
+            before_us = self._outlet.now_us() - self.retention.max_age_us
+            self._run(lambda store: answer_from(store, question, before_us), done)
+
     def _answer(self, question: AskArchive, now_us: int, store: ResultStore) -> ArchiveAnswer:
         request = question.request
         answer = partial(ArchiveAnswer, question.client, question.principal)
+        max_bytes = self.retention.max_bytes
         if isinstance(request, SaveResults):
-            store.prune(now_us - self.retention.max_age_us)
+            if now_us >= self._pruned_us + PRUNE_AGAIN_US:
+                self._pruned_us = now_us
+                store.prune(now_us - self.retention.max_age_us)
             self._database.check_space()
-            refused = store.save(question.agent_id, request.pieces, now_us, self.retention.max_bytes)
+            refused = store.save(question.agent_id, request.pieces, now_us, max_bytes, self._spare_bytes())
             return answer(ResultsSaved(request.operation_id, tuple(refused.items())))
 
         if isinstance(request, SendWorkdir):
             self._database.check_space()
-            return _workdir_saved(question, request, store.save_workdir(request, now_us, self.retention.max_bytes))
+            return _workdir_saved(
+                question, request, store.save_workdir(request, now_us, max_bytes, self._spare_bytes())
+            )
         if isinstance(request, ReadWorkdir):
             piece = store.read_workdir(request)
             if piece is None:

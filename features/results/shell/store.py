@@ -1,7 +1,9 @@
 """One master's saved results, in SQLite. Paths are only keys here, so a task's names never reach a file system.
 
-Declared files stay for their whole time: when there is no space, sandboxes with only logs go, and then new files are
-refused, which keeps them on their host. A team may take half of the space.
+Declared files stay until they are fetched or deleted, and leftovers for their whole time. When there is no space,
+sandboxes with only logs go, and then new files are refused, which keeps them on their host. A sandbox announces its
+size, and is refused before its first byte. A team may take half of the space. Leftovers leave a part of the space to
+declared files, and those leave a part to workdirs.
 
 A workdir is stored as a sandbox with one file. It counts as declared, and never expires, until the leader releases it.
 """
@@ -11,18 +13,20 @@ from __future__ import annotations
 import sqlite3
 from collections import Counter
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from mesos_actor.features.results.upload import normalize
+from mesos_actor.features.results.upload import LOGS, normalize
 from mesos_actor.features.results.workdirs import INCOMPLETE, WORKDIRS
 from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import STREAMS, FileData, FileList, ListFiles, ReadFile
-from mesos_actor.protocol.messages.results import CollectWorkdirs, ReadWorkdir, ResultPiece, SendWorkdir
+from mesos_actor.protocol.messages.results import CollectWorkdirs, JobResults, ReadWorkdir, ResultPiece, SendWorkdir
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.shared_reads import with_others
+from mesos_actor.protocol.space import UNLIMITED_BYTES, fit_error
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.runtime.storage.sqlite_format import name_format
 
@@ -34,8 +38,18 @@ MAX_POSITION = 1 << 62
 """The largest position of a piece in a file, so that it fits an SQLite integer."""
 FULL = "the masters have no space for the files (results_max_bytes)"
 """The refusal for files for which the store has no space."""
+DISK_FULL = "a master's disk has no space for the files"
+"""The refusal for files that `results_max_bytes` allows, but the disk does not."""
 TEAM_FULL = "the job's team has no space left in its half of the masters' results_max_bytes"
 """The refusal for files of a team that has used up its half of the store."""
+DECLARED_PERCENT = 90
+"""How full the store may be with declared files. The rest is for workdirs, without which no work could start."""
+LEFTOVERS_PERCENT = 75
+"""How full the store may be with leftovers."""
+RESERVED_US = 60_000_000
+"""How long the space that a sandbox has announced stays reserved after the sandbox's last piece."""
+MAX_OLD_JOBS = 1_000
+"""The most jobs with old unfetched files that are listed."""
 UNCLAIMED_US = 1_800_000_000
 """The least time for which a workdir that no job names is kept. Its job may be about to be submitted."""
 _NO_JOB = FrameworkId("")
@@ -46,9 +60,33 @@ CREATE TABLE IF NOT EXISTS sandboxes (
 CREATE INDEX IF NOT EXISTS by_age ON sandboxes (has_declared, saved_us);
 CREATE INDEX IF NOT EXISTS by_team ON sandboxes (has_declared, team, saved_us);
 CREATE TABLE IF NOT EXISTS pieces (sandbox, path, is_data, position, answer, UNIQUE (sandbox, path, is_data, position));
+CREATE INDEX IF NOT EXISTS by_job ON sandboxes (framework, container);
+CREATE TABLE IF NOT EXISTS expiring (framework, container, PRIMARY KEY (framework, container)) WITHOUT ROWID;
 """
+"""`expiring` has those sandboxes with `has_declared` whose files wait for no fetch."""
+_IS_RESULT = f"has_declared = 1 AND agent != '{WORKDIRS}'"
+_IS_EXPIRING = (
+    "EXISTS (SELECT 1 FROM expiring WHERE (framework, container) = (sandboxes.framework, sandboxes.container))"
+)
 _SANDBOX = "SELECT id, owner, team, has_declared FROM sandboxes WHERE agent = ? AND framework = ? AND container = ?"
 _PIECES = "FROM pieces WHERE sandbox = ? AND path = ? AND is_data = ?"
+
+
+class _Limits(NamedTuple):
+    """The bounds for one request."""
+
+    max_bytes: int
+    """The setting."""
+    capacity_bytes: int
+    """The setting, or less if the disk has less."""
+
+
+class _Reservation(NamedTuple):
+    """The announced bytes of a sandbox that have not arrived yet."""
+
+    team: str
+    size_bytes: int
+    until_us: int
 
 
 class ResultStore:
@@ -60,6 +98,7 @@ class ResultStore:
         self._db = db
         name_format(db, FORMAT_VERSION)
         db.executescript(_SCHEMA)
+        self._reserved: dict[tuple[AgentId, FrameworkId, ContainerId], _Reservation] = {}
         #: (team, has_declared) -> bytes
         self._used: Counter[tuple[str, bool]] = Counter()
         for team, has_declared, size_bytes in db.execute(
@@ -68,75 +107,166 @@ class ResultStore:
             self._used[team, has_declared] = size_bytes
 
     def save(
-        self, agent_id: AgentId, pieces: Sequence[ResultPiece], now_us: int, max_bytes: int
+        self,
+        agent_id: AgentId,
+        pieces: Sequence[ResultPiece],
+        now_us: int,
+        max_bytes: int,
+        spare_bytes: int = UNLIMITED_BYTES,
     ) -> dict[ContainerId, str]:
-        """Store the pieces in one transaction. Returns why sandboxes were refused, from some piece on."""
+        """Store the pieces in one transaction. `spare_bytes` is by how much the file may still grow on its disk.
+        Returns why sandboxes were refused, from some piece on."""
+        (reusable_bytes,) = self._db.execute(
+            "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size"
+        ).fetchone()
+        limits = _Limits(max_bytes, min(max_bytes, self._used.total() + reusable_bytes + spare_bytes))
+        self._reserved = {name: rest for name, rest in self._reserved.items() if rest.until_us > now_us}
+
         refused: dict[ContainerId, str] = {}
         with self._db:
             self._db.execute("BEGIN")
             for piece in pieces:
                 if piece.container_id not in refused:
-                    problem = self._put(agent_id, piece, now_us, max_bytes)
+                    problem = self._put(agent_id, piece, now_us, limits)
                     if problem:
                         refused[piece.container_id] = problem
+            for name in {(piece.framework_id, piece.container_id) for piece in pieces if piece.may_expire}:
+                self._let_expire("agent = ? AND framework = ? AND container = ?", agent_id, *name)
         return refused
 
-    def _put(self, agent_id: AgentId, piece: ResultPiece, now_us: int, max_bytes: int) -> str:
+    def _put(self, agent_id: AgentId, piece: ResultPiece, now_us: int, limits: _Limits) -> str:
         name = (agent_id, piece.framework_id, piece.container_id)
-        answer = piece.answer
-        key = (piece.path, isinstance(answer, FileData), min(piece.position, MAX_POSITION))
-        known = self._db.execute(_SANDBOX, name).fetchone()
-        if known:
-            sandbox, _, _, has_declared = known
-            if has_declared and not piece.has_declared:
-                return ""  # the end of a shortened log would hide the middle of the whole one
-            if self._db.execute(f"SELECT 1 {_PIECES} AND position = ?", (sandbox, *key)).fetchone():
-                return ""
+        query = "SELECT id, has_declared, size_bytes FROM sandboxes WHERE agent = ? AND framework = ? AND container = ?"
+        sandbox, has_declared, stored_bytes = self._db.execute(query, name).fetchone() or (None, False, 0)
+        if has_declared and not piece.has_declared:
+            return ""  # the end of a shortened log would hide the middle of the whole one
 
-        encoded = msgpack.encode(answer)
-        size_bytes = ROW_BYTES + len(piece.path) + len(encoded)
-        # A file that cannot fit is refused at its first piece, and takes no space from others.
-        rest_bytes = answer.size_bytes - answer.offset_bytes - len(answer.data) if isinstance(answer, FileData) else 0
-        if piece.path in STREAMS and isinstance(answer, FileData) and answer.offset_bytes == 0:
-            rest_bytes = 0  # a gap may follow a log's head, so only the second piece tells how much is to come
-        problem = self._make_space(piece.team, size_bytes + max(0, rest_bytes), max_bytes)
-        if problem:
+        encoded = msgpack.encode(piece.answer)
+        is_new = sandbox is None or self._adds_something(sandbox, piece, len(encoded))
+        size_bytes = ROW_BYTES + len(piece.path) + len(encoded) if is_new else 0
+        reservation = self._reserved.pop(name, None)
+        awaited_bytes = reservation.size_bytes if reservation else 0
+        if piece.announced_bytes is not None:
+            awaited_bytes = piece.announced_bytes - stored_bytes
+
+        # What cannot fit is refused at its first piece, and takes no space from others.
+        needed_bytes = max(size_bytes + _rest_of_file_bytes(piece) if is_new else 0, awaited_bytes)
+        if needed_bytes > 0 and (problem := self._make_space(agent_id, piece, needed_bytes, limits)):
             return problem
+        if awaited_bytes > size_bytes:
+            self._reserved[name] = _Reservation(piece.team, awaited_bytes - size_bytes, now_us + RESERVED_US)
 
         row = (*name, msgpack.encode(piece.owner), piece.team, piece.has_declared, now_us)
         self._db.execute("INSERT OR IGNORE INTO sandboxes VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, 0)", row)
-        sandbox, _, team, has_declared = self._db.execute(_SANDBOX, name).fetchone()
-        self._db.execute("INSERT INTO pieces VALUES (?, ?, ?, ?, ?)", (sandbox, *key, encoded))
-        self._db.execute(
-            "UPDATE sandboxes SET size_bytes = size_bytes + ?, saved_us = ? WHERE id = ?", (size_bytes, now_us, sandbox)
-        )
-        self._used[team, has_declared] += size_bytes
+        sandbox = self._db.execute(_SANDBOX, name).fetchone()[0]
+        if is_new:
+            size_bytes -= self._replace_pieces(sandbox, piece, encoded)
+        self._note_growth(sandbox, size_bytes, piece.has_declared, now_us)
         return ""
 
-    def _make_space(self, team: str, needed_bytes: int, max_bytes: int) -> str:
-        if sum(used for (_, has_declared), used in self._used.items() if has_declared) + needed_bytes > max_bytes:
-            return FULL
-        if team and self._used[team, True] + needed_bytes > max_bytes // 2:
-            return TEAM_FULL
+    def _adds_something(self, sandbox: int, piece: ResultPiece, encoded_bytes: int) -> bool:
+        """Whether a piece is new, or longer than the stored one, as when a whole log follows a shortened one."""
+        is_data = isinstance(piece.answer, FileData)
+        if is_data and piece.path in LOGS and 0 < piece.position < PIECE_BYTES:
+            first = self._piece_before(sandbox, piece.path, 0)
+            if first is not None and piece.position < len(first.data):
+                return False  # a shortened log's end would hide the middle of the whole one
 
-        while self._used.total() + needed_bytes > max_bytes:
+        key = (sandbox, piece.path, is_data, min(piece.position, MAX_POSITION))
+        stored = self._db.execute(f"SELECT length(answer) {_PIECES} AND position = ?", key).fetchone()
+        return stored is None or stored[0] < encoded_bytes
+
+    def _replace_pieces(self, sandbox: int, piece: ResultPiece, encoded: bytes) -> int:
+        """Store a piece in place of those that it covers, and return their size."""
+        answer = piece.answer
+        key = (sandbox, piece.path, isinstance(answer, FileData))
+        first = min(piece.position, MAX_POSITION)
+        last = first + max(0, len(answer.data) - 1) if isinstance(answer, FileData) else first
+        covered = self._db.execute(
+            f"DELETE {_PIECES} AND position BETWEEN ? AND ? RETURNING length(answer)", (*key, first, last)
+        ).fetchall()
+        self._db.execute("INSERT INTO pieces VALUES (?, ?, ?, ?, ?)", (*key, first, encoded))
+        return sum(ROW_BYTES + len(piece.path) + length for (length,) in covered)
+
+    def _note_growth(self, sandbox: int, added_bytes: int, has_declared: bool, now_us: int) -> None:
+        """Count a piece. The sandbox's time begins anew, also if it had the piece from an earlier drain."""
+        query = "SELECT team, has_declared, size_bytes FROM sandboxes WHERE id = ?"
+        team, had_declared, size_bytes = self._db.execute(query, (sandbox,)).fetchone()
+        self._db.execute(
+            "UPDATE sandboxes SET size_bytes = ?, has_declared = ?, saved_us = ? WHERE id = ?",
+            (size_bytes + added_bytes, has_declared, now_us, sandbox),
+        )
+        self._used[team, had_declared] -= size_bytes
+        self._used[team, has_declared] += size_bytes + added_bytes
+
+    def _make_space(self, agent_id: AgentId, piece: ResultPiece, needed_bytes: int, limits: _Limits) -> str:
+        taken = Counter({team: used for (team, has_declared), used in self._used.items() if has_declared})
+        for reservation in self._reserved.values():
+            taken[reservation.team] += reservation.size_bytes
+
+        percent = 100
+        if agent_id != WORKDIRS and piece.has_declared:
+            percent = LEFTOVERS_PERCENT if piece.is_leftover else DECLARED_PERCENT
+        if error := fit_error(needed_bytes, limits.capacity_bytes * percent // 100 - taken.total()):
+            return f"{DISK_FULL if limits.capacity_bytes < limits.max_bytes else FULL}: {error}"
+        if piece.team and (error := fit_error(needed_bytes, limits.max_bytes // 2 - taken[piece.team])):
+            return f"{TEAM_FULL}: {error}"
+
+        while self._used.total() + needed_bytes > limits.capacity_bytes:
             _, largest = max((used, name) for (name, has_declared), used in self._used.items() if not has_declared)
             self._delete("has_declared = 0 AND team = ? ORDER BY saved_us LIMIT 1", largest)
         return ""
 
     def prune(self, before_us: int) -> None:
-        """Delete what was saved before this time."""
+        """Delete what was saved before this time, apart from unfetched files and needed workdirs."""
         with self._db:
             self._db.execute("BEGIN")
-            is_kept = f"has_declared AND agent = '{WORKDIRS}'"
-            self._delete(f"has_declared IN (0, 1) AND saved_us < ? AND NOT ({is_kept})", before_us)
+            self._delete("has_declared = 0 AND saved_us < ?", before_us)
+            self._delete(f"{_IS_RESULT} AND saved_us < ? AND {_IS_EXPIRING}", before_us)
 
     def _delete(self, condition: str, value: str | int) -> None:
-        rows = self._db.execute(f"SELECT id, team, has_declared, size_bytes FROM sandboxes WHERE {condition}", (value,))
-        for sandbox, team, has_declared, size_bytes in rows.fetchall():
+        query = f"SELECT id, framework, container, team, has_declared, size_bytes FROM sandboxes WHERE {condition}"
+        for sandbox, framework, container, team, has_declared, size_bytes in self._db.execute(
+            query, (value,)
+        ).fetchall():
             self._db.execute("DELETE FROM pieces WHERE sandbox = ?", (sandbox,))
             self._db.execute("DELETE FROM sandboxes WHERE id = ?", (sandbox,))
+            self._db.execute("DELETE FROM expiring WHERE framework = ? AND container = ?", (framework, container))
             self._used[team, has_declared] -= size_bytes
+
+    # -- whole jobs
+
+    def _let_expire(self, condition: str, *values: str) -> None:
+        query = f"INSERT OR IGNORE INTO expiring SELECT framework, container FROM sandboxes WHERE {condition}"
+        self._db.execute(query, values)
+
+    def mark_fetched(self, framework_id: FrameworkId, containers: Sequence[ContainerId]) -> None:
+        """Let these sandboxes expire."""
+        with self._db:
+            self._db.execute("BEGIN")
+            for name in containers:
+                self._let_expire("framework = ? AND container = ?", framework_id, name)
+
+    def delete_job(self, framework_id: FrameworkId) -> None:
+        with self._db:
+            self._db.execute("BEGIN")
+            self._delete(f"framework = ? AND agent != '{WORKDIRS}'", framework_id)
+
+    def find_job(self, framework_id: FrameworkId) -> list[JobResults]:
+        """Return the job, if anything of it is saved."""
+        return self._count_jobs(f"framework = ? AND agent != '{WORKDIRS}'", framework_id)
+
+    def find_old_jobs(self, before_us: int) -> list[JobResults]:
+        """Return the jobs with unfetched files that were saved before this time."""
+        return self._count_jobs(f"{_IS_RESULT} AND saved_us < ? AND NOT {_IS_EXPIRING}", before_us)
+
+    def _count_jobs(self, condition: str, value: str | int) -> list[JobResults]:
+        # SQLite takes `owner` from the row that has the maximum, and a job's owner can change.
+        query = f"SELECT framework, owner, count(*), max(saved_us) FROM sandboxes WHERE {condition} GROUP BY framework"
+        rows = self._db.execute(f"{query} LIMIT {MAX_OLD_JOBS}", (value,))
+        return [JobResults(job, msgpack.decode(owner, type=FrameworkInfo), tasks) for job, owner, tasks, _ in rows]
+
+    # -- reads
 
     def find(self, request: ReadFile | ListFiles) -> tuple[FileData | FileList, FrameworkInfo] | None:
         """Return the answer and the sandbox's owner; None if this master lacks the piece."""
@@ -195,7 +325,9 @@ class ResultStore:
 
     # -- workdirs
 
-    def save_workdir(self, request: SendWorkdir, now_us: int, max_bytes: int) -> str:
+    def save_workdir(
+        self, request: SendWorkdir, now_us: int, max_bytes: int, spare_bytes: int = UNLIMITED_BYTES
+    ) -> str:
         """Keep the workdir, and add the request's pieces. Returns why they were refused; without pieces, INCOMPLETE
         if any is missing."""
         name = WorkdirName.parse(request.workdir)
@@ -221,7 +353,7 @@ class ResultStore:
                     _NO_JOB, container_id, "", offset_bytes, data, FrameworkInfo(""), has_declared=True, team=team
                 )
             )
-        return self.save(WORKDIRS, pieces, now_us, max_bytes).get(container_id, "")
+        return self.save(WORKDIRS, pieces, now_us, max_bytes, spare_bytes).get(container_id, "")
 
     def read_workdir(self, request: ReadWorkdir) -> FileData | None:
         """Return the piece; None if this master lacks it."""
@@ -258,8 +390,8 @@ class ResultStore:
         query = "SELECT team, has_declared, size_bytes FROM sandboxes WHERE id = ?"
         team, is_kept, size_bytes = self._db.execute(query, (sandbox,)).fetchone()
         if not is_kept:
-            if team and self._used[team, True] + size_bytes > max_bytes // 2:
-                return TEAM_FULL
+            if team and (error := fit_error(size_bytes, max_bytes // 2 - self._used[team, True])):
+                return f"{TEAM_FULL}: {error}"
             self._used[team, False] -= size_bytes
             self._used[team, True] += size_bytes
         self._db.execute("UPDATE sandboxes SET has_declared = 1, saved_us = ? WHERE id = ?", (now_us, sandbox))
@@ -271,3 +403,11 @@ class ResultStore:
             self._db.execute("UPDATE sandboxes SET has_declared = 0 WHERE id = ?", (sandbox,))
             self._used[team, True] -= size_bytes
             self._used[team, False] += size_bytes
+
+
+def _rest_of_file_bytes(piece: ResultPiece) -> int:
+    """Return how much of its file follows a piece."""
+    answer = piece.answer
+    if not isinstance(answer, FileData) or (piece.path in STREAMS and answer.offset_bytes == 0):
+        return 0  # a gap may follow a log's head, so only the second piece tells how much is to come
+    return max(0, answer.size_bytes - answer.offset_bytes - len(answer.data))

@@ -63,6 +63,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "service rollback": ("name",),
     "service scale": ("name", "2"),
     "service retire": ("name.0",),
+    "files delete": ("job",),
     "ssh-proxy": ("job.mesos",),
     "submit": ("@batch",),
     "trace": ("task",),

@@ -65,11 +65,13 @@ def test_the_warning_of_a_silent_task_is_told(cluster: Cluster) -> None:
     assert ": no home" in ended.err
 
 
-def test_a_log_with_a_gap_is_no_whole_result(cluster: Cluster) -> None:
-    script = "seq 200000; until test -e .stdout.layout; do sleep 0.1; done"
-    job = cluster.submit("--output-limit", "64KiB:2", "--output-file", "stdout=cut", "--shell", "--", script)
+def test_a_declared_log_stays_whole_while_the_other_is_rotated(cluster: Cluster) -> None:
+    script = "seq 200000; seq 200000 >&2; until test -e .stderr.layout; do sleep 0.1; done"
+    job = cluster.submit("--output-limit", "64KiB:2", "--output-file", "stdout=whole", "--shell", "--", script)
+    cluster.ok("wait", job)
 
-    assert cluster.cli("wait", job).status == cluster.cli("wait", job).status == 74
+    assert (cluster.directory / "whole").read_text().split() == [str(n + 1) for n in range(200_000)]
+    assert cluster.cli("files", "cp", job, "stderr", "cut").status == 1
 
 
 def test_reruns_keep_the_output_of_the_failed_attempts(cluster: Cluster) -> None:

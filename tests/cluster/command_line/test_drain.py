@@ -51,7 +51,7 @@ def test_a_members_results_are_saved_by_a_drain_and_made_again_after_a_loss(bare
     assert "and marked gone" in as_operator(bare, "drain", "h1", "--mark-gone", "--watch")
     assert bare.json("hosts") == []
     assert bare.ok("logs", "saved.1", "--tail", "2") == "49999\n50000\n"
-    assert [row["name"] for row in bare.json("files", "ls", "saved.0")] == ["r", "stderr", "stdout"]
+    assert [row["name"] for row in bare.json("files", "ls", "saved.0")] == ["r", "scratch", "stderr", "stdout"]
     assert "every instance has finished" in bare.cli("submit", "--again", "saved").err
     bare.ok("wait", "saved")
 
@@ -68,6 +68,29 @@ def test_a_members_results_are_saved_by_a_drain_and_made_again_after_a_loss(bare
     for name in ("saved0", "saved1", "lost0", "lost1"):
         assert (out / name / "deep/numbers").read_text().split() == [str(n + 1) for n in range(100_000)]
         assert (out / name / "empty").is_dir()
+
+
+def test_a_drain_saves_what_a_sweep_has_made_and_names_the_job_that_is_in_the_way(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent("h1")
+    code = bare.directory / "code"
+    (code / "data").mkdir(parents=True)
+    (code / "data/input").write_text("sent")
+    script = "echo {} >data/loss; seq 100000"
+    bare.ok(
+        "wait", bare.submit("--name", "sweep", "--workdir", str(code), "--each", "--shell", "--", script, ":::", "7")
+    )
+    bare.ok("wait", bare.submit("--name", "huge", "--", "truncate", "-s", "20G", "scratch"))
+
+    assert "20.0 GiB are needed" in as_operator(bare, "drain", "h1", "--mark-gone", "--watch")
+    bare.ok("files", "delete", "huge")
+    until(lambda: bare.json("hosts") == [], "the host's removal")
+
+    assert bare.ok("files", "cat", "sweep.0", "data/loss") == "7\n"
+    assert [row["name"] for row in bare.json("files", "ls", "sweep.0", "data")] == ["loss"]
+    assert bare.ok("files", "cat", "sweep.0", "stdout").split() == [str(n + 1) for n in range(100_000)]
+    assert "of 1 on the masters" in bare.ok("files", "delete", "sweep")
+    assert bare.cli("files", "cat", "sweep.0", "data/loss").status
 
 
 def test_a_task_that_exits_at_a_drains_warning_runs_again(bare: Cluster) -> None:

@@ -52,7 +52,7 @@ def test_small_results_outlast_a_disk_that_another_program_fills(bare: Cluster, 
     leave_free(disk, 5 * MIB)
     until(lambda: "free some space" in str(bare.rows("agents")[0]["conditions"]), "the agent has given up")
 
-    assert "kept until" in bare.ok("show", "small")
+    assert "stay until they are fetched" in bare.ok("show", "small")
     bare.ok("wait", "small")
     assert (tmp_path / "r1").read_text() == "42\n"
 
@@ -79,7 +79,8 @@ def test_the_sandboxes_of_a_host_that_is_gone_are_made_again(bare: Cluster) -> N
     finish(bare, "plain", "echo 42 >r")
     assert "every instance has finished" in bare.cli("submit", "--again", "plain").err
 
-    bare.ok("gone", "h1")
+    assert "--lose results" in bare.cli("gone", "h1").err
+    bare.ok("gone", "h1", "--lose", "results")
     bare.start_agent("h2")
     bare.ok("wait", bare.ok("submit", "--again", "plain").strip())
     assert bare.ok("files", "cat", "plain.1", "r") == "42\n"

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.framework import Framework
+from mesos_actor.features.history.shell.port import Retention
 from mesos_actor.features.pools import autoscaler
 from mesos_actor.features.pools.spec import read_pool
 from mesos_actor.protocol.ids import FrameworkId, Role
@@ -248,6 +249,19 @@ def test_a_late_repeat_of_a_request_changes_nothing() -> None:
 
 
 @pytest.mark.slow
+def test_status_says_that_a_pool_pays_for_a_host_whose_results_do_not_fit() -> None:
+    sim = with_pool()
+    store: Any = sim.masters[0].host.port("results")
+    store.retention = Retention(store.retention.max_age_us, 1)
+    job = batch(sim, 1, command=["echo", "a result"])
+    sim.until(lambda: "pool-held" in problems(sim), within_s=600)
+    assert has_finished(sim, job) and len(sim.cloud.running) == 1
+
+    store.retention = Retention(store.retention.max_age_us, 1 << 20)
+    sim.until(lambda: not sim.cloud.running, within_s=100)
+    assert "pool-held" not in problems(sim)
+
+
 def test_an_idle_host_stays_for_a_gang_that_waits_for_the_others() -> None:
     sim = with_pool(max=2)
     batch(sim, 1, run_s=100, cpus=2)

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.results import saver
+from mesos_actor.features.history.shell.port import Retention
+from mesos_actor.features.results import leftovers, saver
 from mesos_actor.features.results.shell import port
 from mesos_actor.features.results.upload import LOG_END_BYTES
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal, Role
@@ -16,18 +17,17 @@ from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess, Invit
 from mesos_actor.protocol.messages.agents import Vacate, Vacated
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import MarkAgentGone
-from mesos_actor.protocol.messages.containers import NOT_SAVED, FileData, ReadFile
+from mesos_actor.protocol.messages.containers import NOT_SAVED
 from mesos_actor.protocol.messages.results import ResultsSaved, SaveResults
-from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.world.plan import SeededPlan
 from mesos_actor.testing import Chances, InvariantViolation, SimCluster, cluster
 from tests.features.history.old_cluster import team_cluster, type_command
-from tests.features.jobs.job_cluster import answer_to, ask, data_of, outcome, rows, submit
+from tests.features.jobs.job_cluster import ask, data_of, outcome, rows, submit
+from tests.features.results.saved_files import ID, read, until_gone
 from tests.simulation.cluster.drain_scene import drain, fail_over, load, uncordon
 
 CONTENT = bytes(range(251)) * 3_000
-ID = OperationId("id")
 
 
 def request(sim: SimCluster, message: Message) -> None:
@@ -44,33 +44,11 @@ def leave_results(sim: SimCluster, **fields: Any) -> list[Any]:
     """Run two tasks that declare a file each, and return their rows."""
     job = batch(sim, ["sleep", "2"], instances=2, output_files=["r%2a=/out/%a"], **fields)
     sim.until(lambda: sum(load(sim)) == 2)
-    for files in sim.agents[0].survivors.files.values():
-        files.update(r00=CONTENT, r01=CONTENT, stdout=CONTENT)
+    for (framework_id, _), files in sim.agents[0].survivors.files.items():
+        if framework_id == job:
+            files.update(r00=CONTENT, r01=CONTENT, stdout=CONTENT)
     assert outcome(sim, job) == "finished"
     return rows(sim, "tasks")
-
-
-def read(sim: SimCluster, task: Any, path: str, principal: str = "ann") -> bytes | str:
-    """Return the file as the leader has it, or the error."""
-    data = b""
-    offset_bytes = 0
-    while True:
-        request = ReadFile(
-            task["container_id"], task["framework_id"], path, offset_bytes, 200_000, ID, agent_id=task["agent_id"]
-        )
-        answer = answer_to(sim, request, principal)
-        if isinstance(answer, Refused):
-            return answer.reason
-        assert isinstance(answer, FileData)
-        if not answer.data:
-            return answer.error or data
-        data += answer.data
-        offset_bytes = answer.offset_bytes + len(answer.data)
-
-
-def until_gone(sim: SimCluster) -> None:
-    sim.until(lambda: sim.leading() is not None and not sim.leader.cluster.agents, 120)
-    assert all(map(sim.leader.cluster.is_gone, sim.leader.cluster.inactive_agents))
 
 
 def problems(sim: SimCluster) -> dict[str, Any]:
@@ -78,7 +56,7 @@ def problems(sim: SimCluster) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("fault", ["agent restarts", "leader dies meanwhile", "a master misses it, and a holder dies"])
-def test_declared_files_and_the_ends_of_logs_outlive_their_host(fault: str) -> None:
+def test_all_that_a_batch_has_left_outlives_its_host(fault: str) -> None:
     sim = cluster(1, masters=3)
     first, second = leave_results(sim)
     leader = sim.leading_host()
@@ -101,9 +79,63 @@ def test_declared_files_and_the_ends_of_logs_outlive_their_host(fault: str) -> N
         leader.crash()
 
     assert read(sim, first, "r00") == read(sim, second, "./r01") == CONTENT
-    assert read(sim, first, "stdout") == CONTENT[: CONTENT.rindex(b"\n", 0, 64 << 10) + 1] + CONTENT[-LOG_END_BYTES:]
+    assert read(sim, first, "stdout") == read(sim, first, "r01") == CONTENT
     assert read(sim, first, "stderr") == b""
+    assert read(sim, first, "never-made") == NOT_SAVED
+
+
+def test_leftovers_without_space_hold_the_host_and_leave_the_space_to_declared_files() -> None:
+    sim = cluster(1, master={"results_max_bytes": 3 << 20})
+    first, second = leave_results(sim)
+    drain(sim, mark_gone=True)
+    sim.run(5)
+
+    assert "2 of the tasks of job 0" in problems(sim)["removal-held"]["text"]
+    assert "1.3 MiB are needed, and 5" in problems(sim)["removal-held"]["text"]
+    assert read(sim, first, "r00") == read(sim, second, "r01") == CONTENT
+    assert read(sim, first, "stdout") == CONTENT[: CONTENT.rindex(b"\n", 0, 64 << 10) + 1] + CONTENT[-LOG_END_BYTES:]
     assert read(sim, first, "r01") == NOT_SAVED
+
+    port_of_results: Any = sim.masters[0].host.port("results")
+    port_of_results.retention = Retention(port_of_results.retention.max_age_us, 1 << 30)
+    until_gone(sim)
+    assert read(sim, first, "stdout") == read(sim, first, "r01") == CONTENT
+
+
+def test_a_drain_that_saves_only_declared_files_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(saver.Saver, "_due_leftovers", lambda _: iter(()))
+    sim = cluster(1)
+    leave_results(sim)
+    drain(sim, mark_gone=True)
+
+    with pytest.raises(InvariantViolation, match="results-outlive-hosts"):
+        until_gone(sim)
+
+
+def test_a_host_with_more_leftovers_than_it_remembers_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(leftovers, "MAX_LEFTOVERS", 1)
+    sim = cluster(1)
+    leave_results(sim)
+    sim.agents[0].crash(machine=False)
+    sim.agents[0].start()
+    drain(sim, mark_gone=True)
+    sim.run(10)
+
+    assert "the oldest tasks of job 0" in problems(sim)["removal-held"]["text"]
+
+
+def test_a_permanent_host_that_dies_before_it_has_saved_is_not_removed() -> None:
+    sim = cluster(1)
+    first, _ = leave_results(sim)
+    drain(sim, mark_gone=True)
+    sim.agents[0].crash(machine=False)
+    sim.run(40)
+    assert problems(sim)["removal-held"]["command"].endswith("--lose results")
+
+    sim.agents[0].start()
+    sim.until(lambda: bool(sim.leader.cluster.agents), 120)
+    until_gone(sim)
+    assert read(sim, first, "r00") == CONTENT
 
 
 @pytest.mark.parametrize("kind", [Vacate, Vacated, SaveResults, ResultsSaved])
@@ -222,14 +254,12 @@ def test_a_fetch_of_saved_files_is_remembered(monkeypatch: pytest.MonkeyPatch, t
     assert [saved.sandbox.is_fetched for saved in keeper._saved.values()] == [True]
 
 
-def test_saved_sandboxes_are_not_forgotten_without_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_number_of_unfetched_sandboxes_makes_an_agent_forget_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(saver, "MAX_DECLARED", 1)
     sim = cluster(1)
     leave_results(sim)
-    monkeypatch.setattr(saver, "MAX_UNSAVED", 1)
-    drain(sim)
-    sim.run(40)
 
-    assert len(sim.world.logged("results_forgotten")) == 1
+    assert len(sim.agents[0].actor.extensions.get(saver.Saver).unfetched()) == 2
 
 
 def test_whole_output_stays_whole_if_its_agent_has_forgotten_saving_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -313,7 +343,7 @@ def test_results_without_space_hold_the_host_until_their_loss_is_named(dies: boo
     drain(sim, mark_gone=True)
     sim.run(5)
     fail_over(sim)
-    assert "1 of the tasks of job" in problems(sim)["removal-held"]["text"]
+    assert "2 of the tasks of job" in problems(sim)["removal-held"]["text"]
 
     if dies:
         sim.agents[0].crash()

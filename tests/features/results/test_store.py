@@ -5,10 +5,11 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from typing import Any
 
 import pytest
 
-from mesos_actor.features.results.shell.store import FULL, TEAM_FULL, ResultStore
+from mesos_actor.features.results.shell.store import DISK_FULL, FULL, RESERVED_US, TEAM_FULL, ResultStore
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
 from mesos_actor.protocol.messages.results import ResultPiece
@@ -24,11 +25,19 @@ def db() -> Iterator[sqlite3.Connection]:
         yield connection
 
 
-def save(store: ResultStore, name: str, team: str = "", now_us: int = 0, size_bytes: int = 10_000) -> str:
+def save(
+    store: ResultStore,
+    name: str,
+    team: str = "",
+    now_us: int = 0,
+    size_bytes: int = 10_000,
+    spare_bytes: int = 1 << 30,
+    **fields: Any,
+) -> str:
     """Save a piece that takes a quarter of the space, and return why it is refused."""
     answer = FileData(OperationId(""), 0, size_bytes, bytes(10_000))
-    piece = ResultPiece(JOB, ContainerId(name), "f", 0, answer, FrameworkInfo(""), "log" not in name, team)
-    return store.save(AGENT, [piece], now_us, 44_000).get(piece.container_id, "")
+    piece = ResultPiece(JOB, ContainerId(name), "f", 0, answer, FrameworkInfo(""), "log" not in name, team, **fields)
+    return store.save(AGENT, [piece], now_us, 48_000, spare_bytes).get(piece.container_id, "")
 
 
 def has(store: ResultStore, name: str, offset_bytes: int = 0, agent_id: AgentId = AGENT) -> bool:
@@ -42,15 +51,48 @@ def test_the_oldest_logs_make_space_and_files_only_expire(db: sqlite3.Connection
     assert has(store, "log2") and not has(store, "log1")
 
     store = ResultStore(db)
-    assert [save(store, name, now_us=9) for name in "dea"] == ["", FULL, ""]
+    assert [save(store, name, now_us=9).partition(":")[0] for name in "dec"] == ["", FULL, ""]
+    store.prune(before_us=9)
+    assert has(store, "a") and [job.tasks for job in store.find_old_jobs(before_us=9)] == [2]
+
+    store.mark_fetched(JOB, [ContainerId("a"), ContainerId("c")])
+    store.prune(before_us=9)
+    assert not save(store, "e") and not has(store, "a") and has(store, "b") and has(store, "c")
+
+
+def test_files_that_wait_for_no_fetch_expire_and_a_deleted_job_frees_its_space(db: sqlite3.Connection) -> None:
+    store = ResultStore(db)
+    save(store, "leftover", may_expire=True)
+    save(store, "declared")
     store.prune(before_us=1)
-    assert not save(store, "e") and not has(store, "a") and has(store, "b")
+    assert not has(store, "leftover") and has(store, "declared")
+
+    store.delete_job(JOB)
+    assert not store.find_job(JOB) and not any(save(store, name) for name in "abcd")
+
+
+def test_a_sandbox_is_refused_by_its_announced_size_before_anything_goes(db: sqlite3.Connection) -> None:
+    store = ResultStore(db)
+    save(store, "log")
+
+    refusal = save(store, "large", announced_bytes=30_000, spare_bytes=15_000)
+
+    assert refusal == f"{DISK_FULL}: 29.3 KiB are needed, and 22.2 KiB are available"
+    assert has(store, "log") and not has(store, "large")
+
+
+def test_two_sandboxes_that_fit_only_alone_do_not_block_each_other_half_way(db: sqlite3.Connection) -> None:
+    store = ResultStore(db)
+
+    assert not save(store, "first", announced_bytes=30_000)
+    assert save(store, "second", announced_bytes=30_000).startswith(FULL)
+    assert not save(store, "second", announced_bytes=30_000, now_us=RESERVED_US)
 
 
 def test_a_team_gets_half_and_a_file_that_cannot_fit_nothing(db: sqlite3.Connection) -> None:
     store = ResultStore(db)
-    assert save(store, "huge", size_bytes=50_000) == FULL
-    assert [save(store, name, "ads") for name in "abc"] == ["", "", TEAM_FULL]
+    assert save(store, "huge", size_bytes=50_000) == f"{FULL}: 49.1 KiB are needed, and 42.2 KiB are available"
+    assert [save(store, name, "ads").partition(":")[0] for name in "abc"] == ["", "", TEAM_FULL]
     assert not save(store, "d", "ml")
 
 

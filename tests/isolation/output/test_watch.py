@@ -68,7 +68,7 @@ class Bench:
         self.port.on_message(AGENT, "", Principal(principal), message)
 
     def launch(self, name: str = "c", **fields: Any) -> None:
-        command = Command(("x",), output=fields.pop("output", OutputLimit()))
+        command = Command(("x",), output=fields.pop("output", OutputLimit()), results=fields.pop("results", ()))
         self.tell(LaunchContainer(ContainerId(name), F, command, fields.pop("resources", Resources())))
         make_sandbox(self.path(name))
 
@@ -102,6 +102,25 @@ def test_a_task_that_writes_without_end_stays_within_its_bound(bench: Bench) -> 
 
     assert 2 * 64 * KIB <= bench.kept() <= 4 * 64 * KIB
     assert bench.kept(stream="stderr") == 200 * 80
+
+
+@pytest.mark.parametrize("declared", ["stdout", "./stdout"])
+@pytest.mark.parametrize("is_recovered", [False, True])
+def test_a_declared_stream_is_never_rotated(bench: Bench, declared: str, is_recovered: bool) -> None:
+    if is_recovered:
+        make_sandbox(bench.path())
+        bench.tell(RecoverContainers((), sandboxes=(KnownSandbox(ContainerId("c"), F, results=(declared,)),)))
+    else:
+        bench.launch(results=(declared,))
+    for _ in range(200):
+        bench.write(8 * KIB)
+        bench.write(8 * KIB, stream="stderr")
+        bench.schedule.advance(0.1)
+    bench.tell(ForgetContainer(ContainerId("c")))
+    bench.schedule.advance(2 * LAST_LOOK_S)
+
+    assert bench.kept() == 200 * 8 * KIB
+    assert bench.kept(stream="stderr") <= 4 * 64 * KIB
 
 
 def test_a_short_pause_does_not_count_as_a_quiet_task(bench: Bench) -> None:

@@ -26,6 +26,7 @@ import pytest
 from mesos_actor.features.gateway.shell.origins import Origin, origin_of
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.features.mesos_api.conversion.translation import uri_of
+from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.source import open_regular
@@ -539,3 +540,38 @@ def test_a_special_file_is_refused_without_being_opened(sandbox: Path) -> None:
 def test_an_image_without_a_name_on_the_host_is_not_read_for_another_user() -> None:
     with os.fdopen(memfd_create("image"), "rb") as file, pytest.raises(ImageError, match="may not read"):
         open_regular(f"/proc/{os.getpid()}/fd/{file.fileno()}", ReadRules(Reader(65_534, ())))
+
+
+# Files whose sizes are known, on a small disk.
+
+MIB = 1 << 20
+
+
+@pytest.mark.parametrize("kind", ["file", "tar", "zip", "download"])
+@pytest.mark.parametrize(("disk_mib", "could_fit"), [(100, True), (5, False)])
+def test_what_cannot_fit_is_refused_with_both_numbers_before_it_fills_the_disk(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, disk_mib: int, could_fit: bool
+) -> None:
+    monkeypatch.setattr("mesos_actor.isolation.pipeline.fetch.space_of", lambda _: Space(disk_mib * MIB, 3 * MIB))
+    source = tmp_path / f"data.{kind}"
+    text = f"{source}#extract"
+    if kind == "tar":
+        source.write_bytes(gzip.compress(archive(*(member(f"part{n}", bytes(MIB)) for n in range(6)))))
+    elif kind == "zip":
+        with zipfile.ZipFile(source, "w", zipfile.ZIP_DEFLATED) as packed:
+            packed.writestr("data", bytes(6 * MIB))
+    elif kind == "file":
+        source.write_bytes(bytes(6 * MIB))
+        text = str(source)
+    else:  # it is on the disk twice for a moment
+        server.responses = [b"200 OK\r\nContent-Length: %d\r\n\r\nbegin" % (3 * MIB)]
+        text = f"{server.url}/data"
+    sandbox = tmp_path / "sandbox"
+    sandbox.mkdir()
+
+    with pytest.raises(FetchError, match=r"6\.0 MiB are needed, and 2\.9 MiB are available") as raised:
+        fetch([parse_uri(text)], str(sandbox), NEVER, sources=Sources(low_bytes=lambda: 100 << 10))
+
+    assert raised.value.full == could_fit
+    assert raised.value.wanted_bytes >= 6 * MIB + (100 << 10)
+    assert sum(path.stat().st_size for path in sandbox.iterdir()) <= 2 * MIB

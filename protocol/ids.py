@@ -101,6 +101,10 @@ def framework_id(cluster: ClusterId, number: int, token: str = "") -> FrameworkI
     return FrameworkId(f"{cluster}-{number:04d}-{token}" if token else f"{cluster}-{number:04d}")
 
 
+STANDS_FOR_LABEL = "mesos-actor/stands-for"
+"""The label of a job that also answers to the numbers `FIRST-LAST` of an earlier job."""
+
+
 def id_number(name: str) -> int:
     """The sequence number in an agent or framework id, for sorting by age; 0 for any other string."""
     digits = name.partition("-")[2].partition("-")[0].removeprefix("S")

@@ -150,11 +150,20 @@ class Describe(JobInstruction, frozen=True):
     array: str = ""
 
 
+class Reopen(JobInstruction, frozen=True):
+    """An instruction that runs the tasks `array` of a Slurm job again, if they have ended with this attempt. Without
+    indexes, the job is no array.
+    """
+
+    array: str = ""
+    attempt: int = 0
+
+
 Control = Show | Scale | Restart | Retry | Rollback | Remove | Cancel | Requeue | Update | Trigger | Suspend | Resume
 """The instructions that the right `kill` allows on another user's job. These start or stop only what the job's owner
 has specified.
 """
-AnyInstruction = Control | AdoptRerun | Apply | Plan | History | Retire | Promote | Pause | Describe
+AnyInstruction = Control | AdoptRerun | Apply | Plan | History | Retire | Promote | Pause | Describe | Reopen
 
 
 def encode(instruction: msgspec.Struct) -> bytes:

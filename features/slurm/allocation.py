@@ -11,7 +11,7 @@ from typing import NamedTuple
 from mesos_actor.features.slurm import hostlist
 from mesos_actor.features.slurm.request import NO_INDEX, Request
 from mesos_actor.protocol import environment
-from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.ids import FrameworkId
 
 # The variables of a job's task. They do not begin with SLURM, because Snakemake deletes those.
 REQUEST = "MESOS_ACTOR_SLURM_REQUEST"
@@ -75,7 +75,7 @@ class Allocation(NamedTuple):
     @property
     def job_id(self) -> int:
         """The value of SLURM_JOB_ID."""
-        return self.request.raw_id(id_number(self.framework_id), self.array_index)
+        return self.request.raw_id(self.request.number(self.framework_id), self.array_index)
 
     def variables(self) -> dict[str, str]:
         """Return Slurm's variables for the script. Old and new names are both set, because MPI libraries need both."""
@@ -142,7 +142,7 @@ class Allocation(NamedTuple):
     def _array_variables(self) -> dict[str, int]:
         ranges = self.request.ranges()
         return {
-            "SLURM_ARRAY_JOB_ID": id_number(self.framework_id),
+            "SLURM_ARRAY_JOB_ID": self.request.number(self.framework_id),
             "SLURM_ARRAY_TASK_ID": self.array_index,
             "SLURM_ARRAY_TASK_COUNT": sum(map(len, ranges)),
             "SLURM_ARRAY_TASK_STEP": ranges[0].step,
@@ -158,7 +158,7 @@ class Allocation(NamedTuple):
 
         values: dict[str, int | str] = {
             "%": "%",
-            "A": id_number(self.framework_id),
+            "A": self.request.number(self.framework_id),
             "a": self.array_index,
             "J": self.job_id,
             "j": self.job_id,

@@ -7,6 +7,7 @@ pending again. The tasks only add hosts and times.
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import json
 import re
@@ -183,6 +184,11 @@ class ListingEntry(NamedTuple):
         return text
 
     @property
+    def array(self) -> str:
+        """The entry's indexes as `--array` takes them; empty for a job that is no array."""
+        return array_text(runs_of(self.indexes)) if self.job.request.array else ""
+
+    @property
     def raw_id(self) -> int:
         """The id of its last task."""
         return self.job.request.raw_id(self.job.number, self.indexes[-1])
@@ -242,7 +248,13 @@ class SlurmJobRow:
         self.first_node = 0
         self._row = row
         self.framework_id = row.framework_id
-        self.number = id_number(row.framework_id)
+        #: Anybody's label can name earlier jobs, so a continuation stands for those only before its own owner.
+        self.framework_ids = [*(request.earlier_ids if row.asker in ("", row.owner) else ()), row.framework_id]
+        self.number = id_number(self.framework_ids[0])
+        #: None while the job lives.
+        self.outcome = row.outcome
+        #: The row of a continuation lacks the inherited records until its scheduler has written them again.
+        self.has_begun = bool(row.log or row.lacks_log or row.outcome is not None or not request.earlier_ids)
         self.now_s = row.now_us // 1_000_000
         self.ended_s = row.ended_us // 1_000_000
         #: Whether the log was too long to be sent. Then all tasks seem not to have started.
@@ -434,11 +446,21 @@ def checked_request(text: str) -> Request | None:
 
 def jobs_of(rows: Iterable[Mapping[str, Any]]) -> Iterator[SlurmJobRow]:
     """Yield the jobs among the rows. Anybody can give a framework the label, which must not break the listing."""
+    jobs = []
     for row in rows:
-        try:
-            yield SlurmJobRow(row)
-        except (ValueError, InvalidInput):
-            continue
+        with contextlib.suppress(ValueError, InvalidInput):
+            jobs.append(SlurmJobRow(row))
+    return iter(newest_of(jobs))
+
+
+def newest_of(jobs: Iterable[SlurmJobRow]) -> list[SlurmJobRow]:
+    """Return one job for each id: its last continuation, if it has any. Of two rows of one job, the later counts."""
+    newest: dict[int, SlurmJobRow] = {}
+    for job in jobs:
+        other = newest.get(job.number)
+        if job.has_begun and (other is None or id_number(other.framework_id) <= id_number(job.framework_id)):
+            newest[job.number] = job
+    return list(newest.values())
 
 
 class JobId(NamedTuple):

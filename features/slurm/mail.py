@@ -76,6 +76,8 @@ def _mails_so_far(job: SlurmJobRow) -> Iterator[Mail]:
         return _summaries(job)
 
     tasks = (task for entry in job.entries for task in entry.one_by_one())
+    if job.request.earlier_ids:  # an earlier job has told of the tasks that have not run again
+        tasks = (task for task in tasks if task.runs or task.state == PENDING)
     return (Mail(task, event) for task in tasks for event in _events(task))
 
 

@@ -11,7 +11,8 @@ in place of `ids`, one job that may have ended at any time.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from bisect import bisect, bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING
@@ -28,6 +29,7 @@ from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry, TaskEntry
 from mesos_actor.features.history.ended_jobs import EndedJobs, JobRows
+from mesos_actor.features.history.job_filter import is_number
 from mesos_actor.features.slurm.listing import ENDED_QUERY, QUERY, TaskAttempt
 from mesos_actor.features.slurm.request import LABEL
 from mesos_actor.protocol.errors import InvalidInput
@@ -84,6 +86,8 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
     if raw_ids is not None:
         # An array's tasks have the numbers that follow its own, so an id belongs to the last job at or before it.
         among = map(view.cluster.framework_index.at_or_before, raw_ids)
+        if "ids" in match:
+            among = chain(among, _continuations(view.cluster, sorted(raw_ids)))
     else:
         ended = takewhile(lambda job: job.since_us >= since_us, view.viewer.ended(is_own="own" in match))
         if "own" in match:
@@ -99,6 +103,14 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
         return str(number), partial(_row, view, job, tasks, match), cost
 
     return (candidate(job) for job in view.viewer.numbered_after(after, among, ended) if _is_listed(job, since_us))
+
+
+def _continuations(cluster: ClusterState, sorted_ids: Sequence[int]) -> Iterator[FrameworkId]:
+    """Yield the jobs that claim one of these raw ids (reopening.py). The client checks the claim."""
+    for framework_id, numbers in cluster.framework_index.stand_ins().items():
+        first, _, last = numbers.partition("-")
+        if is_number(first) and is_number(last) and bisect_left(sorted_ids, int(first)) < bisect(sorted_ids, int(last)):
+            yield framework_id
 
 
 def _is_listed(framework: FrameworkEntry | FrameworkRecord, since_us: int) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from mesos_actor.protocol.environment import PYTHON
+from mesos_actor.protocol.ids import FrameworkId, id_number
 
 NODE_COMMAND = ("/bin/sh", "-c", f'exec "${PYTHON}" -E -P -m mesos_actor.slurm_node')
 """The command of a job's task on each node."""
@@ -22,6 +23,8 @@ MAX_ARRAY_TASKS = 100_000
 """The most tasks of a job array."""
 NO_INDEX = 4_294_967_294
 """The index of a job that is no array: Slurm's NO_VAL."""
+CONTINUES = "continues"
+"""The key in `Request.noted` of the ids of a continuation's earlier jobs. A new field would change the stored tuple."""
 WAITS = "Dependency"
 """Slurm's reason for a job that waits for a dependency."""
 NEVER = "DependencyNeverSatisfied"
@@ -97,7 +100,7 @@ class Request(NamedTuple):
     account: str = ""
     comment: str = ""
     noted: dict[str, str] = {}
-    """The options that are kept only for listings and filters, such as `wckey`."""
+    """The options that are kept only for listings and filters, such as `wckey`; and CONTINUES."""
     tmp_mib: int = 0
     gres: dict[str, int] = {}
     """The generic resources of each node, other than GPUs."""
@@ -111,6 +114,15 @@ class Request(NamedTuple):
     """The components of a heterogeneous job, in the order of their nodes."""
     is_allocation: bool = False
     """The job is that of `salloc`, and its script only waits."""
+
+    @property
+    def earlier_ids(self) -> list[FrameworkId]:
+        """The jobs that this one continues, oldest first (reopening.py)."""
+        return list(map(FrameworkId, self.noted.get(CONTINUES, "").split()))
+
+    def number(self, framework_id: FrameworkId) -> int:
+        """Slurm's id of the job, or of the array, that the framework runs."""
+        return id_number(self.earlier_ids[0] if self.earlier_ids else framework_id)
 
     def component(self, number: int) -> tuple[Request, slice]:
         """Return a component as a job of its own, and which of the whole job's nodes it has."""

@@ -35,6 +35,7 @@ from mesos_actor.features.slurm.dependencies import (
 from mesos_actor.features.slurm.descriptions import changed_records
 from mesos_actor.features.slurm.hosts import natural
 from mesos_actor.features.slurm.listing import QUERY, SlurmJobRow, checked_request, jobs_of
+from mesos_actor.features.slurm.reopening import reopened_records
 from mesos_actor.features.slurm.request import NEVER, WAITS, Request
 from mesos_actor.features.slurm.verdicts import judge
 from mesos_actor.protocol import instructions
@@ -300,6 +301,14 @@ class SlurmJob(Batch):
             raise InvalidInput("this is no job of sbatch or srun; submit it with sbatch or srun")
         self.request = request
         self._poll_s = MIN_POLL_S
+        if request.earlier_ids:  # an older host would give the script another id
+            self.addition = "requeueing a job that has ended"
+
+    def on_start(self) -> None:
+        if self.request.earlier_ids:  # listings read only what the scheduler has written, and not the submission
+            for key, data in list(self.kept.items()):
+                self.persist(key, data)
+        super().on_start()
 
     def _make_state(self, kept: Mapping[str, bytes]) -> SlurmState:
         if self.request.task_dependencies:
@@ -332,7 +341,8 @@ class SlurmJob(Batch):
     def _read_awaited_tasks(self, result: QueryResult) -> None:
         assert isinstance(self.state, GatedState)
         number = int(result.operation_id.removeprefix(POLL))
-        awaited = next((job for job in jobs_of(map(json.loads, result.rows)) if job.number == number), None)
+        jobs = jobs_of(map(json.loads, result.rows))
+        awaited = next((job for job in jobs if id_number(job.framework_id) == number), None)
         if self.state.record_listing(number, awaited):
             self._poll_s = MIN_POLL_S
             self._persist_changes()
@@ -379,9 +389,32 @@ class SlurmJob(Batch):
             indexes = self._indexes_in(request.array) if request.array else ()
             for key, data in changed_records(request, indexes, self.kept).items():
                 self.persist(key, data)
+        elif isinstance(request, instructions.Reopen):
+            self._reopen(request)
         else:
             return super()._execute(request)
         return b"{}"
+
+    def _reopen(self, request: instructions.Reopen) -> None:
+        self._persist_changes()
+        indexes = self._indexes_in(request.array) if request.array else self.request.indexes()
+        changes = reopened_records(self.request, self.kept, sorted(indexes), request.attempt)
+        if not changes:
+            return
+        if self.state.outcome:
+            raise InvalidInput("it is just ending; repeat the command")
+        if self.request.max_running and len(self.request.layout) > 1:  # its throttle is made of chains
+            raise InvalidInput("it is a throttled array on several nodes; requeue its ended tasks after its end")
+
+        for key, data in changes.items():
+            self.persist(key, data)
+
+        # As after a restart, the whole state follows from the records.
+        super().on_start()
+        self.state.framework_id = self.framework_id
+        self._declared = None
+        if self.state.running:
+            self.reconcile(dict(self.state.launched()))
 
     def _indexes_in(self, array: str) -> set[int]:
         return set(parse_indexes(tuple(array.split(",")), "array")).intersection(self.request.indexes())

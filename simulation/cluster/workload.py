@@ -452,11 +452,12 @@ class OrderSlurmJob(Step, frozen=True):
         at_us: When, in microseconds since the start.
         job: The name of an earlier `Sbatch`. Without such a job, nothing happens.
         verb: What the owner does. `comment` and `rename` update `Comment` and `JobName`, each time to a new text.
+            `rerun` requeues each task of the job once it has failed, at that time or later.
         index: The task of an array that is cancelled, or gets the comment. None: the whole job.
     """
 
     job: str
-    verb: Literal["cancel", "requeue", "release", "comment", "rename"]
+    verb: Literal["cancel", "requeue", "release", "comment", "rename", "rerun"]
     index: int | None = None
 
 

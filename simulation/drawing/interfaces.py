@@ -20,6 +20,8 @@ DEPENDENCIES = ("afterok", "afterok", "afternotok", "afterany", "aftercorr", "af
 """The choices for the kind of a Slurm job's `--dependency`."""
 DESCRIBED_SHARE = 0.5
 """The share of the runs with Slurm jobs in which their names and comments are updated."""
+RERUN_SHARE = 0.5
+"""The share of the failing Slurm jobs whose failed tasks are requeued."""
 ZONES = ("UTC", "Europe/Berlin", "Asia/Kathmandu")
 """The choices for a cron job's time zone. The last is 5:45 ahead of UTC, so its minutes differ."""
 AIMED_FAULTS = ("crash", "break", "stall", "pause", "duplicate", "delay")
@@ -92,6 +94,17 @@ def _draw_descriptions(seed: int, work: list[AnyStep]) -> Iterator[AnyStep]:
             else:
                 index = rng.choice(job.array) if job.array and rng.random() < 0.6 else None
                 yield workload.OrderSlurmJob(at_us, job.name, "comment", index)
+
+
+def _draw_reruns(seed: int, work: list[AnyStep]) -> Iterator[AnyStep]:
+    """Yield requeues of the failed tasks of those Slurm jobs in `work` that no other depends on, from a generator of
+    their own."""
+    rng = random.Random(f"reruns {seed}")
+    jobs = [step for step in work if isinstance(step, workload.Sbatch)]
+    awaited = {text.partition(":")[2].partition("_")[0] for job in jobs for text in job.dependencies}
+    for job in jobs:
+        if job.failing and job.name not in awaited and rng.random() < RERUN_SHARE:
+            yield workload.OrderSlurmJob(job.at_us + draw_us(rng, 0, 20), job.name, "rerun")
 
 
 def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
@@ -174,7 +187,7 @@ def draw_interface_run(seed: int, name: str = "") -> Trial:
     length_us = interface.length_s * SECOND_US
 
     work = list(interface.draw_work(rng))
-    work += list(_draw_descriptions(seed, work))
+    work += [*_draw_descriptions(seed, work), *_draw_reruns(seed, work)]
     faults: list[AnyFault] = []
     for _ in range(rng.randint(0, 3)):
         fault = _draw_fault(rng, shape, interface)

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import groupby
 
-from mesos_actor.protocol.ids import FrameworkId, dns_name, id_number, qualified_name
+from mesos_actor.protocol.ids import STANDS_FOR_LABEL, FrameworkId, dns_name, id_number, qualified_name
 from mesos_actor.protocol.messages.registry import FrameworkRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.passed_variables import SECRET_LABEL
@@ -18,6 +18,7 @@ Key = tuple[str, str]
 End = tuple[int, FrameworkId]
 """When a framework was removed, and its id."""
 _ALL: Key = ("all", "")
+_STAND_INS: Key = ("stand-ins", "")
 
 
 class FrameworkIndex:
@@ -111,6 +112,10 @@ class FrameworkIndex:
         """Return the frameworks whose label names this secret of passed variables."""
         return self._ids.get(("variables", secret_name), ())
 
+    def stand_ins(self) -> dict[FrameworkId, str]:
+        """Return the frameworks that have STANDS_FOR_LABEL, with its value."""
+        return {name: self._infos[name].labels[STANDS_FOR_LABEL] for name in self._ids.get(_STAND_INS, ())}
+
     def named(self, name: str) -> Collection[FrameworkId]:
         """Return the live frameworks whose `dns_name` is `name`."""
         return self._ids.get(("name", name), ())
@@ -130,7 +135,8 @@ def _remove_sorted(items: list[tuple[int, FrameworkId]], item: tuple[int, Framew
 
 
 def _lasting_keys(info: FrameworkInfo) -> list[Key]:
-    return [("variables", info.labels[SECRET_LABEL])] if SECRET_LABEL in info.labels else []
+    keys = [("variables", info.labels[SECRET_LABEL])] if SECRET_LABEL in info.labels else []
+    return [*keys, _STAND_INS] if STANDS_FOR_LABEL in info.labels else keys
 
 
 def _live_keys(info: FrameworkInfo) -> list[Key]:

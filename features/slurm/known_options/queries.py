@@ -174,10 +174,12 @@ SCONTROL_KEYS = Table(
 SCONTROL_REQUEUE_STATES = Table(
     done("RUNNING"),
     harmless("PENDING", "the job is in the queue already"),
-    refused(
-        "CANCELLED COMPLETED COMPLETING FAILED NODE_FAIL OUT_OF_MEMORY PREEMPTED TIMEOUT",
-        "`scontrol` requeues the other tasks, names these, and fails; submit these anew",
+    done(
+        "CANCELLED COMPLETED FAILED NODE_FAIL OUT_OF_MEMORY PREEMPTED TIMEOUT",
+        "If the whole job has ended: only by its owner, within five minutes, and not if all of it has completed. Other "
+        "users see it run under a new id.",
     ),
+    refused("COMPLETING", "`scontrol` requeues the other tasks, names these, and fails"),
 )
 """The states of a job or of an array's task, by what `scontrol requeue` and `requeuehold` do in each."""
 

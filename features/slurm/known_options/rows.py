@@ -20,9 +20,9 @@ class Row(NamedTuple):
     note: str = ""
 
 
-def done(words: str) -> Row:
+def done(words: str, note: str = "") -> Row:
     """Return a row of options that have their effect."""
-    return Row("done", words)
+    return Row("done", words, note)
 
 
 def harmless(words: str, why: str) -> Row:

@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from mesos_actor.features.jobs.shell.lookup import describe_horizon, explain_forgotten, id_lists, read_forgotten
-from mesos_actor.features.slurm.listing import ENDED_QUERY, JobId, SlurmJobRow, jobs_of
+from mesos_actor.features.slurm.listing import ENDED_QUERY, JobId, SlurmJobRow, jobs_of, newest_of
 from mesos_actor.protocol.errors import NotFound
+from mesos_actor.protocol.ids import id_number
 from mesos_actor.runtime.client import Client
 
 
@@ -23,6 +24,7 @@ async def add_ended_jobs(
     rows: list[dict[str, Any]] = []
     for numbers in id_lists(_missing_numbers(jobs, ids)):
         rows += await client.query(ENDED_QUERY, match | {"numbers": numbers, "or_lower": ""})
+    rows += await _read_continuations(client, rows, match)
 
     if not ids:
         if "own" in match:
@@ -32,15 +34,31 @@ async def add_ended_jobs(
         if forgotten["until_us"] > since_us:
             print(f"warning: {describe_horizon(forgotten)}", file=sys.stderr)
 
-    by_number = {job.number: job for job in (*jobs, *jobs_of(rows))}
-    return [by_number[number] for number in sorted(by_number)]
+    return sorted(newest_of((*jobs, *jobs_of(rows))), key=lambda job: job.number)
+
+
+async def _read_continuations(
+    client: Client, rows: Sequence[dict[str, Any]], match: dict[str, str]
+) -> list[dict[str, Any]]:
+    """Return the rows of the ended jobs that continue those of `rows`, also through others."""
+    found: list[dict[str, Any]] = []
+    while unfinished := [row["framework_id"] for row in rows if row.get("outcome") != "finished"]:
+        known = {row["framework_id"] for row in found}
+        rows = [
+            row
+            for ids in id_lists(unfinished)
+            for row in await client.query(ENDED_QUERY, match | {"reruns_of": ids})
+            if row["framework_id"] not in known
+        ]
+        found += rows
+    return found
 
 
 async def restore_dropped_logs(client: Client, jobs: list[SlurmJobRow], match: dict[str, str]) -> list[SlurmJobRow]:
     """Return `jobs`, with the history's row in place of each whose log the registry has dropped."""
     match = {key: "" for key in ("ended_tasks", "sandboxes") if key in match}
     rows: list[dict[str, Any]] = []
-    for numbers in id_lists([job.number for job in jobs if job.has_dropped_log]):
+    for numbers in id_lists([id_number(job.framework_id) for job in jobs if job.has_dropped_log]):
         rows += await client.query(ENDED_QUERY, match | {"numbers": numbers})
 
     restored = {job.number: job for job in jobs_of(rows)}

@@ -12,8 +12,8 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from mesos_actor.features.jobs.summary import RESTORE_ADVICE, task_id_of
-from mesos_actor.features.slurm.known_options.queries import SCONTROL_KEYS, SCONTROL_REQUEUE_STATES
-from mesos_actor.features.slurm.listing import LIVE, PENDING, RUNNING, ListingEntry, SlurmJobRow
+from mesos_actor.features.slurm.known_options.queries import SCONTROL_KEYS
+from mesos_actor.features.slurm.listing import COMPLETING, LIVE, PENDING, RUNNING, ListingEntry, SlurmJobRow
 from mesos_actor.features.slurm.options import Options, parse_time_limit, read_count, read_nice
 from mesos_actor.features.slurm.request import array_text, runs_of
 from mesos_actor.features.slurm.shell import cluster
@@ -72,9 +72,9 @@ async def change_jobs(
 
 def check_whole_live_job(what: str, job: SlurmJobRow, entries: Sequence[ListingEntry]) -> None:
     """Raise InvalidInput unless `entries` are all of a job that has not ended."""
-    _check_live(job, entries)
-    if _is_partial(job, entries):
+    if job.outcome is None and _is_partial(job, entries):
         raise InvalidInput(f"{what} of single tasks of an array is not supported; give job {job.number} as a whole")
+    _check_live(job, entries)
 
 
 def _check_live(job: SlurmJobRow, entries: Sequence[ListingEntry]) -> None:
@@ -112,7 +112,7 @@ async def _requeue(
         raise InvalidInput(f"Requested operation is presently disabled for job {job.number}: it has --no-requeue")
 
     # The hold comes first, or the job could start again in between.
-    if verb == "requeuehold" and any(entry.state in LIVE for entry in entries):
+    if verb == "requeuehold" and job.outcome is None:
         await _hold(client, job, entries, verb)
 
     running = [entry for entry in entries if entry.state == RUNNING]
@@ -120,13 +120,24 @@ async def _requeue(
     if tasks:
         await cluster.instruct(client, job, instructions.Requeue(tuple(tasks)))
 
-    left_out = [entry for entry in entries if SCONTROL_REQUEUE_STATES.by_name[entry.state].row.support == "refused"]
-    if left_out and not only_incomplete:
-        states = ", ".join(sorted({entry.state for entry in left_out}))
-        option = f" --array={_array_text(left_out)}" if job.request.array else ""
+    if only_incomplete:
+        return
+
+    stopping = [entry for entry in entries if entry.state == COMPLETING]
+    ended = [entry for entry in entries if entry.state not in LIVE]
+    if job.outcome is None:
+        for entry in ended:
+            await cluster.instruct(client, job, instructions.Reopen(entry.array, entry.attempt))
+    elif any(entry.state == COMPLETING for entry in job.entries):
+        stopping = list(entries)
+    else:
+        from mesos_actor.features.slurm.shell.continuations import continue_job  # it loads the scheduler
+
+        await continue_job(client, job, ended, is_held=verb == "requeuehold")
+
+    if stopping:
         raise InvalidInput(
-            f"Job has already finished for job {_name(job, left_out)} ({states}), which is not requeued; "
-            f"submit it anew with sbatch{option}"
+            f"job {_name(job, stopping)} is being stopped, and is not requeued; repeat that after its end"
         )
 
 

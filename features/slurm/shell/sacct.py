@@ -220,7 +220,7 @@ async def read_jobs(
 
 
 async def _add_history(client: Client, jobs: Sequence[SlurmJobRow]) -> None:
-    by_id = {job.framework_id: job for job in jobs}
+    by_id = {framework_id: job for job in jobs for framework_id in job.framework_ids}
     for ids in id_lists(list(by_id)):
         async for rows in read_pages(client, QueryHistory(new_id(), "tasks", {"framework_id": ids})):
             for row in rows:

@@ -48,9 +48,13 @@ class SlurmTask(msgspec.Struct, eq=False):
     """The task's processes on all nodes, also those of attempts whose script has not started."""
     ending: str = ""
     """The first state and exit code that `squeue` has shown for its end, such as `FAILED 3:0`."""
+    slurm_ids: set[int] = set()
+    """What its scripts have read in SLURM_JOB_ID, and what `squeue` has shown."""
     cancelled_s: float = NEVER
     requeued_s: float = NEVER
     is_said_never_to_start: bool = False
+    failed_attempt: int | None = None
+    """The attempt after whose failure the user has requeued the task."""
 
     @property
     def has_completed(self) -> bool:
@@ -91,6 +95,7 @@ class SubmittedJob(msgspec.Struct, eq=False):
     dependencies: list[Dependency]
     descriptions: list[Description]
     released_s: float = NEVER
+    are_failures_requeued: bool = False
 
     def possible_texts(self, key: str, index: int, listed_s: float) -> list[str]:
         """Return what a listing that was asked for at `listed_s` may show for a task. A text is outdated once an update
@@ -110,6 +115,8 @@ def breaches_of(job: SubmittedJob, record: Record) -> Iterator[str]:
             yield f"slurm-waits-hold: {task.name} {text}"
         for text in _wrong_repeats(job, task, record):
             yield f"slurm-requeues-have-causes: {task.name} {text}"
+        if len(task.slurm_ids) > 1:
+            yield f"slurm-ids-last: {task.name} has had the ids {sorted(task.slurm_ids)}"
 
     scripts = [attempt.script for task in job.tasks.values() for attempt in task.attempts]
     reachable = [script for script in scripts if not _had_trouble(script, record)]

@@ -10,8 +10,11 @@ import json
 from collections.abc import Callable, Iterator
 from functools import partial
 
+import msgspec
+
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.hosting.log import JobLog
+from mesos_actor.features.jobs.hosting.submission import Submission, read_state
 from mesos_actor.features.jobs.summary import instance_of, task_id_of
 from mesos_actor.features.slurm import listing
 from mesos_actor.features.slurm.allocation import REQUEST, Allocation
@@ -20,6 +23,7 @@ from mesos_actor.features.slurm.hosts import Host
 from mesos_actor.features.slurm.known_options.jobs import SBATCH
 from mesos_actor.features.slurm.options import parse
 from mesos_actor.features.slurm.planning import Origin, batch_of, plan
+from mesos_actor.features.slurm.reopening import continuation_of, continued_records
 from mesos_actor.features.slurm.request import LABEL, NEVER, NO_INDEX, Request, TaskDependency
 from mesos_actor.features.slurm.scheduler import SlurmJob
 from mesos_actor.protocol import instructions
@@ -28,6 +32,7 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.jobs import JobPage, ReadJob
 from mesos_actor.protocol.messages.scheduler import OperationResult, Teardown
 from mesos_actor.protocol.task_state import CANCELLED
 from mesos_actor.simulation.cluster.agents import Runs, SimAgent
@@ -64,7 +69,12 @@ class SlurmUser:
         self._live: dict[SlurmTask, listing.ListingEntry | None] = {}
         #: (job's id, task id) -> what that process has read in its variables.
         self._allocations: dict[tuple[str, str], Allocation] = {}
+        #: The id of the framework that `squeue` has last shown for a job, if that is a continuation.
+        self._continuations: dict[SubmittedJob, FrameworkId] = {}
+        #: The requests for the logs of ended jobs, each with the line of the task that is to run again.
+        self._log_reads: dict[OperationId, listing.ListingEntry] = {}
         self._unconfirmed: dict[OperationId, Description] = {}
+        self._continued: set[FrameworkId] = set()
         self._query: OperationId | None = None
         self._queried_s = 0.0
 
@@ -97,6 +107,8 @@ class SlurmUser:
             self._comment(job, step.index if job.step.array else None)
         elif step.verb == "rename":
             self._rename(job)
+        elif step.verb == "rerun":
+            job.are_failures_requeued = job.step.may_requeue
         else:
             self._release(job)
 
@@ -119,6 +131,8 @@ class SlurmUser:
         self._submissions[job] = self._sim.clients.ask(partial(self._submission, job, origin), USER)
 
     def _id_of(self, job: SubmittedJob) -> FrameworkId:
+        if job in self._continuations:
+            return self._continuations[job]
         answer = self._sim.clients.answer(self._submissions[job])
         return FrameworkId(answer.data.decode() if answer is not None and answer.ok else "")
 
@@ -192,6 +206,27 @@ class SlurmUser:
                 task_ids = [task_id_of(instance, entry.attempt) for instance in entry.instances]
                 self._instruct(job, instructions.Requeue(tuple(task_ids)))
 
+    def _rerun(self, job: SubmittedJob, line: listing.ListingEntry) -> None:
+        """Requeue a failed task. This is repeated after each listing that still shows the failure."""
+        if line.job.outcome is None:
+            self._instruct(job, instructions.Reopen(line.array, line.attempt))
+        elif not any(entry.state in listing.LIVE for entry in line.job.entries):
+            reading = self._sim.clients.ask(lambda operation_id: ReadJob(operation_id, line.job.framework_id), USER)
+            self._log_reads[reading] = line
+
+    def _continue(self, line: listing.ListingEntry, page: JobPage) -> None:
+        log = JobLog()
+        log.replay(page.chunks)
+        submission, kept = read_state(log.state)
+        job = line.job
+        continuation = continuation_of(submission, job.framework_id)
+        records = continued_records(job.request, kept, [(line.indexes, line.attempt)], is_held=False)
+        scheduler = SlurmJob(continuation.spec)
+        if job.framework_id not in self._continued:
+            self._continued.add(job.framework_id)
+            count = len(job.request.indexes())
+            self._sim.clients.ask(partial(continuation.message, scheduler=scheduler, numbers=count, kept=records), USER)
+
     def _release(self, job: SubmittedJob) -> None:
         if job.step.is_held and job.released_s > self._sim.now_s:
             job.released_s = self._sim.now_s
@@ -213,6 +248,8 @@ class SlurmUser:
         assert isinstance(result, OperationResult)
         if result.ok and result.operation_id in self._unconfirmed:
             self._unconfirmed.pop(result.operation_id).confirmed_s = self._sim.now_s
+        if result.ok and result.operation_id in self._log_reads:
+            self._continue(self._log_reads.pop(result.operation_id), msgspec.msgpack.decode(result.data, type=JobPage))
 
     def _instruct(self, job: SubmittedJob, request: instructions.AnyInstruction) -> OperationId:
         data = instructions.encode(request)
@@ -249,6 +286,8 @@ class SlurmUser:
             job = self.jobs.get(listed.request.name.partition(":")[0])
             if job is None:
                 continue
+            if listed.request.earlier_ids:
+                self._continuations[job] = listed.framework_id
             lines = [line for entry in listed.entries for line in entry.one_by_one()]
             if sorted(line.indexes[0] for line in lines) != sorted(job.tasks):
                 self._fail(f"{job.step.name} is listed as {[line.id for line in lines]}")
@@ -259,7 +298,13 @@ class SlurmUser:
 
     def _read_line(self, job: SubmittedJob, line: listing.ListingEntry) -> None:
         task = job.tasks[line.indexes[0]]
-        if line.state not in listing.LIVE:
+        task.slurm_ids.add(line.raw_id)
+        may_rerun = job.are_failures_requeued and task in self._live
+        if line.state == "FAILED" and may_rerun and task.failed_attempt in (None, line.attempt):
+            task.failed_attempt = line.attempt
+            task.requeued_s = min(task.requeued_s, self._sim.now_s)
+            self._rerun(job, line)
+        elif line.state not in listing.LIVE:
             ending = f"{line.state} {line.exit_code}"
             if task.ending not in ("", ending):
                 self._fail(f"{task.name} was shown as {task.ending}, and is now {ending}")
@@ -294,6 +339,7 @@ class SlurmUser:
             if allocation := self._allocations.get((process.job_id, process.task_id)):
                 task = self.jobs[allocation.request.name].tasks[allocation.array_index]
                 processes.setdefault(task, []).append(process)
+                task.slurm_ids.add(allocation.job_id)
         for task, own in processes.items():
             task.processes = own
             task.attempts = list(self._attempts_among(own))

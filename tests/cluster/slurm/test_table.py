@@ -84,14 +84,15 @@ def test_a_job_that_requeues_itself_counts_down_in_its_comment(env: dict[str, st
 
 
 LEFT_OUT = """
-over=$(submit --wrap 'exit 1')
+over=$(submit --wrap true)
 array=$(submit --array=0-1 -t 10 --wrap 'i=$SLURM_ARRAY_TASK_ID; echo ran >>seen$i; [ $i = 1 ] && sleep 99')
 ended $over
 eventually FAILED sacct -nXP -j ${array}_0 -o State
 eventually ran cat seen1
 scontrol requeue $over,$array 2>said; echo $?
-sed "s/job $over /job OVER /; s/job ${array}_/job ARRAY_/" said
+sed "s/job $over /job OVER /" said
 eventually 2 grep -c ran seen1
+eventually 2 grep -c ran seen0
 scontrol requeue Incomplete $over,$array; echo $?
 eventually 3 grep -c ran seen1
 scontrol update JobId=$array TimeLimit-=1 Name=renamed 2>/dev/null
@@ -105,10 +106,49 @@ def test_scontrol_changes_what_it_can_and_names_the_rest(env: dict[str, str], tm
     output, errors = run_case(FUNCTIONS + LEFT_OUT, tmp_path / "case", env)
     cancel_all(env)
 
-    finished = "scontrol: error: Job has already finished for job"
-    advice = "(FAILED), which is not requeued; submit it anew with sbatch"
-    left_out = [f"{finished} OVER {advice}", f"{finished} ARRAY_[0] {advice} --array=0"]
-    assert output.splitlines() == ["1", *left_out, "0", "no longer pending", "renamed 9:00", "ran"], errors
+    left_out = (
+        "scontrol: error: job OVER has completed, so the cluster has deleted its variables; submit it anew with sbatch"
+    )
+    assert output.splitlines() == ["1", left_out, "0", "no longer pending", "renamed 9:00", "ran", "ran"], errors
+
+
+ENDED = """
+cat >job <<'END'
+#!/bin/sh
+echo $SLURM_ARRAY_JOB_ID $SLURM_JOB_ID ${SLURM_RESTART_COUNT-0} $WORD >>seen$SLURM_ARRAY_TASK_ID
+[ -e mended ] || [ "$SLURM_ARRAY_TASK_ID" = 0 ]
+END
+id=$(WORD=kept submit OPTIONS --comment=first job)
+states() { sacct -nXP -j $id -o State,Comment | xargs; }
+ended $id; states
+scontrol requeuehold WHICH; squeue -h -j $id -o %r; scontrol release $id
+ended $id; states
+touch mended
+for task in WHICH; do scontrol requeue $task; done
+later=$(submit -d afterok:$id --wrap true)
+ended $id,$later; states
+sacct -nXP -j $later -o State
+cat seen* | sed "s/\\b$id\\b/ID/g; s/\\b$((id + 1))\\b/ID+1/; s/\\b$((id + 2))\\b/ID+2/"
+"""
+
+
+@pytest.mark.parametrize("options", ["", "-N2"])
+def test_a_failed_job_runs_again_with_its_id_and_variables(env: dict[str, str], tmp_path: Path, options: str) -> None:
+    script = ENDED.replace("OPTIONS", options).replace("WHICH", "$id")
+    output, errors = run_case(FUNCTIONS + script, tmp_path / "case", env)
+
+    states = ["FAILED|first", "JobHeldUser", "FAILED|first", "COMPLETED|first", "COMPLETED"]
+    assert output.splitlines() == [*states, "ID 0 kept", "ID 1 kept", "ID 2 kept"], errors
+
+
+def test_only_the_named_tasks_of_an_ended_array_run_again(env: dict[str, str], tmp_path: Path) -> None:
+    script = ENDED.replace("OPTIONS", "--array=0-2").replace("requeuehold WHICH", "requeuehold ${id}_1")
+    output, errors = run_case(FUNCTIONS + script.replace("WHICH", "${id}_1 ${id}_2"), tmp_path / "case", env)
+
+    failed = "COMPLETED|first FAILED|first FAILED|first"
+    states = [failed, "JobHeldUser", failed, " ".join(["COMPLETED|first"] * 3), "COMPLETED"]
+    seen = ["ID ID+1 0 kept", *(f"ID ID+2 {n} kept" for n in range(3)), "ID ID 0 kept", "ID ID 1 kept"]
+    assert output.splitlines() == [*states, *seen], errors
 
 
 LONG_SCRIPT = """

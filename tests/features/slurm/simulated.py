@@ -35,12 +35,17 @@ def slurm_cluster(
 
 
 def sbatch(
-    sim: SimCluster, line: str, *after: tuple[str, FrameworkId], principal: str = "ann", **fields: Any
+    sim: SimCluster,
+    line: str,
+    *after: tuple[str, FrameworkId],
+    principal: str = "ann",
+    labels: dict[str, str] | None = None,
+    **fields: Any,
 ) -> FrameworkId:
     request, group, _ = planned(line, [host("n1", 2), host("n2", 2)])
     request = request._replace(dependencies=[(kind, id_number(other)) for kind, other in after], **fields)
     spec = batch_of(request, group, "*", [other for _, other in after])
-    labels = {LABEL: request.encode()}
+    labels = {LABEL: request.encode(), **(labels or {})}
     if request.mail_types:
         labels[mail.LABEL] = ",".join(request.mail_types)
     job = Submission("batch", spec, labels, "slurm")

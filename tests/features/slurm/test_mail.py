@@ -13,7 +13,7 @@ from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.jobs.specs.notify import are_addresses
 from mesos_actor.features.slurm import mailer
 from mesos_actor.features.slurm.allocation import Allocation
-from mesos_actor.features.slurm.listing import jobs_of
+from mesos_actor.features.slurm.listing import SlurmJobRow
 from mesos_actor.features.slurm.mail import mails_due, parse_mail_types
 from mesos_actor.features.slurm.mailer import Mailer
 from mesos_actor.features.slurm.options import directives
@@ -40,7 +40,7 @@ class Inbox:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         assert isinstance(message, SendMail)
         for change in message.changes:
-            for mail in mails_due(*jobs_of(json.loads(change))):
+            for mail in mails_due(*map(SlurmJobRow, json.loads(change))):
                 self.subjects.append(re.sub(r"Slurm |Job_id=| Name=\S+|, \w+ time [\d:-]+", "", subject_of(mail)))
         self._outlet.send(sender, MailSent())
 

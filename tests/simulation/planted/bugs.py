@@ -631,6 +631,22 @@ OF_INTERFACES = (
         new="records |",
     ),
     Bug(
+        "requeued-job-gets-a-new-id",
+        "jobs",
+        "A failed job that is requeued reads another SLURM_JOB_ID, and so misses its checkpoint.",
+        "features.slurm.request",
+        old="self.earlier_ids[0] if self.earlier_ids else framework_id",
+        new="framework_id",
+    ),
+    Bug(
+        "requeue-repeats-completed-tasks",
+        "jobs",
+        "Requeueing one task of an ended array runs its completed tasks again too.",
+        "features.slurm.reopening",
+        old="reopened_records(request, result, chosen, attempt)",
+        new="reopened_records(request, result, request.indexes(), attempt)",
+    ),
+    Bug(
         "cron-catches-up-after-resume",
         "jobs",
         "A time at which a cron job was suspended runs after `cron resume`.",

@@ -19,6 +19,8 @@ WITNESSES = {
     "aftercorr-ignores-failure": Witness("slurm", 41, "slurm-waits-hold"),
     "no-requeue-is-ignored": Witness("slurm", 89, "slurm-requeues-have-causes"),
     "task-comment-hides-the-arrays": Witness("slurm", 12, "slurm-descriptions-last"),
+    "requeued-job-gets-a-new-id": Witness("slurm", 2, "slurm-ids-last"),
+    "requeue-repeats-completed-tasks": Witness("slurm", 2, "slurm-requeues-have-causes"),
     "cron-catches-up-after-resume": Witness("cron", 137, "schedules-are-kept"),
     "cron-ignores-rerun": Witness("cron", 0, "schedules-are-kept"),
     "started-call-is-taken-back": Witness("calls", 104, "functions-run-once"),

@@ -25,7 +25,7 @@ MAX_LEFTOVERS = 200_000
 """The most sandboxes with leftovers that are remembered. Beyond that, a drain cannot save the oldest, and says so."""
 
 
-class Leftover(Struct, frozen=True, array_like=True):
+class LeftoverSandbox(Struct, frozen=True, array_like=True):
     """A record under KEY_PREFIX."""
 
     sandbox: Sandbox
@@ -39,8 +39,8 @@ class Leftovers:
     """The sandboxes with leftovers on one host, oldest first."""
 
     def __init__(self) -> None:
-        self.all: dict[ContainerId, Leftover] = {}
-        self.unsaved: dict[ContainerId, Leftover] = {}
+        self.all: dict[ContainerId, LeftoverSandbox] = {}
+        self.unsaved: dict[ContainerId, LeftoverSandbox] = {}
         self.forgotten: set[FrameworkId] = set()
         """The jobs that still have sandboxes here, and of which the table had no space for some."""
         self._drain_since_us: int | None = None
@@ -48,11 +48,11 @@ class Leftovers:
     def load(self, records: Mapping[str, Record]) -> None:
         for key, record in records.items():
             if key.startswith(KEY_PREFIX) and isinstance(record, UserRecord):
-                self._note(msgpack.decode(record.data, type=Leftover))
+                self._note(msgpack.decode(record.data, type=LeftoverSandbox))
             elif key == FORGOTTEN_KEY and isinstance(record, UserRecord):
                 self.forgotten = msgpack.decode(record.data, type=set[FrameworkId])
 
-    def _note(self, leftover: Leftover) -> None:
+    def _note(self, leftover: LeftoverSandbox) -> None:
         name = leftover.sandbox.container_id
         self.all[name] = leftover
         if leftover.drain_since_us is None:
@@ -60,7 +60,7 @@ class Leftovers:
         else:
             self.unsaved.pop(name, None)
 
-    def put(self, ctx: Context, leftover: Leftover) -> None:
+    def put(self, ctx: Context, leftover: LeftoverSandbox) -> None:
         self._note(leftover)
         ctx.persist(KEY_PREFIX + leftover.sandbox.container_id, UserRecord(msgpack.encode(leftover)))
         if len(self.all) > MAX_LEFTOVERS:

@@ -22,7 +22,7 @@ from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.features.history.accountant import Accountant
 from mesos_actor.features.jobs.batch.output_names import result_path
-from mesos_actor.features.results.leftovers import Leftover, Leftovers
+from mesos_actor.features.results.leftovers import Leftovers, LeftoverSandbox
 from mesos_actor.features.results.upload import ENTRY_BYTES, Sandbox, Saving, Steps, Upload, normalize
 from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.flow import STORE_WINDOW_BYTES, Flow
@@ -214,7 +214,7 @@ class Saver(ResultKeeper):
             skipped += (command.checkpoint.path,) if command.checkpoint else ()
 
         sandbox = Sandbox(run.framework_id, run.container_id, run.task.task_id, self._owner_of(run.framework_id))
-        self._leftovers.put(ctx, Leftover(sandbox, skipped))
+        self._leftovers.put(ctx, LeftoverSandbox(sandbox, skipped))
 
     def _mark_unsaved(self, ctx: Context, sandbox: Sandbox) -> None:
         self._forget_declared(ctx, sandbox.container_id)

@@ -34,7 +34,7 @@ MAX_DELETIONS = 100
 """The most jobs whose files are being deleted at one time."""
 
 
-class Loss(Struct, frozen=True):
+class LostResults(Struct, frozen=True):
     """A record under LOST_PREFIX. It stays for `gc_delay`, or until the job's files are deleted."""
 
     results: JobResults
@@ -55,7 +55,7 @@ class UnfetchedResults:
         self._agent = agent
         self._saver = agent.extensions.get(Saver)
         self._overdue: tuple[ContainerId, ...] = ()
-        self._losses: dict[FrameworkId, Loss] = {}
+        self._losses: dict[FrameworkId, LostResults] = {}
         self._has_reported = False
         self._deletions: dict[OperationId, _Deletion] = {}
 
@@ -63,7 +63,7 @@ class UnfetchedResults:
     def load(self, _ctx: Context, records: Mapping[str, Record]) -> None:
         for key, record in records.items():
             if key.startswith(LOST_PREFIX) and isinstance(record, UserRecord):
-                loss = msgpack.decode(record.data, type=Loss)
+                loss = msgpack.decode(record.data, type=LostResults)
                 self._losses[loss.results.framework_id] = loss
 
     @on_event("garbage_collected")
@@ -81,7 +81,7 @@ class UnfetchedResults:
             job = results.framework_id
             ctx.warn("results_lost", framework=job, tasks=results.tasks, text="the disk was full")
             earlier = self._losses[job].results.tasks if job in self._losses else 0
-            self._losses[job] = Loss(replace(results, tasks=earlier + results.tasks), ctx.now_us)
+            self._losses[job] = LostResults(replace(results, tasks=earlier + results.tasks), ctx.now_us)
             ctx.persist(LOST_PREFIX + job, UserRecord(msgpack.encode(self._losses[job])))
         if lost:
             self._report(ctx)

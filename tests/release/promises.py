@@ -155,7 +155,7 @@ JOBS = (
 CONTAINERS = (ExecContext, Assigned, DiskRecord, Endpoint, Layout, Peak, Stamp, Curve, StepRecord, _Bindings)
 IMAGES = (store.StoredImage, store._LayerRecord, store._Name)
 HISTORY = (history.HistoryRows, history.AccountingState, job_rows._Header, CondensedLog)
-RESULTS = (upload.Sandbox, saver._Saved, saver._Progress, leftovers.Leftover, unfetched.Loss)
+RESULTS = (upload.Sandbox, saver._Saved, saver._Progress, leftovers.LeftoverSandbox, unfetched.LostResults)
 STORED = (*RECORDS.values(), *REGISTRY, *JOBS, *CONTAINERS, *IMAGES, *HISTORY, *RESULTS)
 PAYLOADS = (clients.Needs, clients.TimeRequest, jobs.JobPage, autoscaler.Reading, values.Manifest, Token)
 """What travels as text or bytes, so that no message declares its type."""

@@ -17,6 +17,7 @@ from mesos_actor.protocol.ids import OperationId, Term
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, WAITING, Origin
 from mesos_actor.protocol.messages.registry import ChangeMembers
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.raft.log import ALONE, Journal
 from mesos_actor.raft.membership import Membership
 from mesos_actor.raft.progress import EncodedSnapshot, FollowerProgress
@@ -187,7 +188,7 @@ class MemberChanges:
         joining = self.joining(self._replica.now_s)
         if name not in joining and not change.has_answered:
             waiting = f"name {' or '.join(joining)}, or " if joining else ""
-            remedy = f"{waiting}run there: mesos-actor start --as master --join --masters {own_name}"
+            remedy = f"{waiting}run there: {command('start', '--as', 'master', '--join', '--masters', own_name)}"
             return self._wait(change, f"waiting for {name}", f"no master at {name} asks to join; {remedy}")
         if name in joining:
             self._check_release(name)

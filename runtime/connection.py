@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, overload
 
 from mesos_actor.protocol.ids import OperationId
+from mesos_actor.runtime.chosen_cluster import chosen_by
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -45,6 +46,18 @@ class Connection(NamedTuple):
     failover_timeout_s: float = 0.0
     """How long a request to the leader is repeated; see `Client.failover_timeout_s`."""
 
+    def options(self) -> dict[str, str]:
+        """Return the options with which a command in the same environment reaches this cluster."""
+        options = {}
+        masters = self.masters if isinstance(self.masters, str) else ",".join(self.masters or ())
+        if masters not in ("", os.environ.get("MESOS_ACTOR_MASTERS")):
+            options["--masters"] = masters
+        if self.key_dir and str(self.key_dir) != os.environ.get("MESOS_ACTOR_KEY_DIR"):
+            options["--key-dir"] = os.path.abspath(os.path.expanduser(self.key_dir))  # noqa: PTH100, PTH111 - pathlib is slow to load
+        if self.insecure and not os.environ.get("MESOS_ACTOR_INSECURE"):
+            options["--insecure"] = ""
+        return options
+
     def client(self, is_blocking: bool = False) -> Client:
         """Return a new client, for use in `async with`; see `ask` for `is_blocking`."""
         from mesos_actor.runtime.channels.blocking import BlockingChannel
@@ -60,13 +73,15 @@ class Connection(NamedTuple):
         """Return the result of `ask(client)`, which runs in an asyncio loop of its own."""
         import asyncio
 
-        return _outside_loop(lambda: asyncio.run(_connected(self.client(), ask)))
+        with chosen_by(self.options()):
+            return _outside_loop(lambda: asyncio.run(_connected(self.client(), ask)))
 
     def ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Like `call`, but starts much faster, because it has no loop. So `ask` may await only the client's methods."""
         from mesos_actor.runtime.channels.blocking import complete
 
-        return _outside_loop(lambda: complete(_connected(self.client(is_blocking=True), ask)))
+        with chosen_by(self.options()):
+            return _outside_loop(lambda: complete(_connected(self.client(is_blocking=True), ask)))
 
     @overload
     def query(self, what: Literal["frameworks"], match: Match = None) -> list[JobRow]: ...

@@ -21,6 +21,7 @@ import msgspec
 from msgspec import Struct
 
 from mesos_actor.protocol.errors import ConfigError
+from mesos_actor.runtime.chosen_cluster import chosen_by, on_cluster
 
 Level = Literal["debug", "info", "warning", "error"]
 LogStyle = Literal["text", "json", "sentences"]
@@ -228,10 +229,12 @@ class ProgramLog(Log):
 
     Python prints warnings unasked. So a warning keeps its level only if it has a `text`, which is a sentence for the
     user. The others, such as `slow_callback`, describe our own workings, and are passed on as information.
+    `cluster_options` are added to the commands that a text suggests.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, cluster_options: Mapping[str, str] | None = None) -> None:
         super().__init__(level="debug")
+        self._cluster_options = cluster_options or {}
         self._logger = logging.getLogger("mesos_actor")
 
     def event(
@@ -251,6 +254,8 @@ class ProgramLog(Log):
         message = _message(event, cause, fields)
         if level == "warning" and fields.keys() == {"text"}:
             message = "\n  ".join(map(_escaped, str(fields["text"]).split("\n")))
+        with chosen_by(self._cluster_options):
+            message = on_cluster(message)
         self._logger.log(rank, prefix + message, extra={"event": event, "fields": fields})
 
 

@@ -135,6 +135,7 @@ _listener: ContextVar[Callable[[str], None] | None] = ContextVar("listener", def
 def tell(text: str) -> None:
     """Give the user a notice. The command line prints it; in a program it is a warning of the logger `mesos_actor`."""
     from mesos_actor.protocol.resources.text import printable_text
+    from mesos_actor.runtime.chosen_cluster import on_cluster
 
     listener = _listener.get()
     if listener is None:
@@ -142,7 +143,7 @@ def tell(text: str) -> None:
 
         listener = logging.getLogger("mesos_actor").warning
 
-    listener(printable_text(" ".join(text.splitlines())))
+    listener(on_cluster(printable_text(" ".join(text.splitlines()))))
 
 
 @contextlib.contextmanager

@@ -40,6 +40,7 @@ from mesos_actor.protocol.messages.exec_sessions import ExecResult
 from mesos_actor.protocol.messages.scheduler import EditTaskTemplates, TemplatesEdited
 from mesos_actor.protocol.messages.values import Command, Task, Uri
 from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.rules import command_error
 
@@ -168,9 +169,9 @@ class Configuration:
         if not known.exists:
             return f"the service {name!r}, which does not exist or is another team's; see: mesos-actor service list"
         if known.is_withheld:
-            return f"every instance in {name!r} to get a host; see: mesos-actor why {name.partition('.')[2]}"
+            return f"every instance in {name!r} to get a host; see: {command('why', name.partition('.')[2])}"
         if entry.services[name] and not known.endpoints:
-            return f"a ready instance of {name!r}; see: mesos-actor why {name}"
+            return f"a ready instance of {name!r}; see: {command('why', name)}"
         return ""
 
     def _expand(self, ctx: Context, entry: _Entry, lists: dict[str, tuple[Endpoint, ...]]) -> str | None:

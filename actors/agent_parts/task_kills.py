@@ -34,6 +34,7 @@ from mesos_actor.protocol.messages.containers import KillContainer
 from mesos_actor.protocol.messages.scheduler import WARN_FIRST
 from mesos_actor.protocol.ownership import EVICTORS
 from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.suggestions import command, task_words
 from mesos_actor.protocol.task_state import Notice, Reason, TaskState
 
 DELAY_TIMER = "shutdown-delay:"
@@ -57,7 +58,7 @@ def sidecar_failure(run: TaskRun, outcome: TaskOutcome) -> str:
     if outcome.state is TaskState.FAILED and outcome.reason is not Reason.EXIT_STATUS_UNKNOWN:
         why = outcome.message
     if why and run.task.init:
-        see = f"; see: mesos-actor logs {run.task.task_id}" if run.pid else ""
+        see = f"; see: {command('logs', *task_words(run.framework_id, run.task.task_id))}" if run.pid else ""
         return f"Its init step {run.task.name} has failed: {why}{see}"
     return f"Its sidecar {run.task.task_id} has failed: {why}" if why and run.task.sidecar else ""
 
@@ -101,7 +102,7 @@ def stop_cause(run: TaskRun, workload: Workload) -> str:
         return "killed because its job was cancelled or has ended"
     if workload.is_host_ending:
         return "killed because its host is ending"
-    return f"killed; see: mesos-actor why {run.task.task_id}" if is_signalled else ""
+    return f"killed; see: {command('why', *task_words(run.framework_id, run.task.task_id))}" if is_signalled else ""
 
 
 class TaskKills:

@@ -25,6 +25,7 @@ from mesos_actor.protocol.messages.scheduler import (
     shortage_text,
 )
 from mesos_actor.protocol.senders import Sender
+from mesos_actor.protocol.suggestions import command
 
 FRESH_US = SECOND_US
 """The age below which a host's last Pong counts as having just answered."""
@@ -99,7 +100,7 @@ class VoluntaryStops(TermPart):
         agent = self.cluster.agents[task.agent_id]
         host = agent.info.hostname
         if not (agent.connected and agent.ready):
-            return f"{task.task_id} could not start again, because {host} takes no tasks; see: mesos-actor why {host}"
+            return f"{task.task_id} could not start again, because {host} takes no tasks; see: {command('why', host)}"
         if any(move.includes(mount.role, mount.volume_id) for move in agent.moves for mount in task.summary.mounts):
             return f"the volume of {task.task_id} is being moved; see: mesos-actor volume list"
         return ""

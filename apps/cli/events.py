@@ -22,6 +22,7 @@ from mesos_actor.apps.terminal.table import INDENT
 from mesos_actor.features.jobs.shell.names import job_id
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.moments import distance_ms, parse_moment
@@ -153,7 +154,7 @@ def event_texts(rows: Sequence[Row], style: Style, names: Mapping[str, str], sum
         texts = [event_text(row, style, names.get(framework_id, "")) for row in group]
         if sums_up and style.width and len(texts) > MAX_IN_A_ROW:
             texts[1:-1] = [
-                f"{' ' * INDENT}... {len(texts) - 2:,} more; see: mesos-actor events --kind {_shown_kind(kind)}"
+                f"{' ' * INDENT}... {len(texts) - 2:,} more; see: {command('events', '--kind', _shown_kind(kind))}"
             ]
         yield from texts
 

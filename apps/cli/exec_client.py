@@ -41,6 +41,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
     StartExec,
 )
 from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.runtime.agent_client import agent_of, send_signal
 from mesos_actor.runtime.client import Client, new_id
@@ -221,7 +222,7 @@ async def _running_tasks(client: Client, target: JobTarget, purpose: str) -> lis
     tasks = await tasks_of(client, JobTarget(job, instance_of(target.part)), most=None)
     running = [task for task in tasks if task["state"] == TaskState.RUNNING and not is_sidecar(task["task_id"])]
     if not running:
-        raise Unavailable(f"{target.part or label(job)} does not run now; see: mesos-actor why {job['number']}")
+        raise Unavailable(f"{target.part or label(job)} does not run now; see: {command('why', job['number'])}")
     return running
 
 

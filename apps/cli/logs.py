@@ -56,8 +56,8 @@ def logs(
 
     async def show(client: Client) -> bool:
         target = await resolve(client, name, job)
-        attempts = await attempts_of(client, await latest_run(client, target.job))
-        target = JobTarget(attempts[-1], target.part)
+        run = await latest_run(client, target.job)
+        target = JobTarget(run if target.names_attempt() else (await attempts_of(client, run))[-1], target.part)
         client.failover_timeout_s = failover_timeout_s if follow else 0
         async with output_filter(client, target.job["framework_id"], (1, 2), raw) as shown:
             reader = LogReader(client, target, list(descriptors), partial(_write, descriptors, shown), failed)

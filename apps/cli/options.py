@@ -17,6 +17,7 @@ from typer import Argument, BadParameter, Context, Option
 from mesos_actor.apps.terminal.signatures import Command, keyword, parameters_of, set_parameters
 from mesos_actor.protocol.durations import exact_ms
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.chosen_cluster import printing_on_cluster
 from mesos_actor.runtime.connection import Connection
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
@@ -151,9 +152,16 @@ def with_connection_options(command: Command) -> Command:
 
     @wraps(command)
     def call(**given: Any) -> None:
-        if fields:
-            given["cluster"] = _connection(**{name: given.pop(name) for name in fields})
-        command(**given)
+        if not fields:
+            command(**given)
+            return
+
+        typed = {name: given.pop(name) for name in fields}
+        context_name = typed.pop("context_name")
+        options = ({"--context": context_name} if context_name else {}) | Connection(**typed).options()
+        prints_data = any(given.get(name) for name in ("as_json", "definition", "export"))
+        with printing_on_cluster(options, prints_data):
+            command(**given, cluster=_connection(context_name, **typed))
 
     return set_parameters(call, parameters)
 

@@ -28,6 +28,7 @@ from mesos_actor.features.jobs.summary import instance_of, state_of
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
 
 SERVICES = (
@@ -171,7 +172,7 @@ def retire(
     """Stop one chosen instance gracefully, and lower the service's number of instances by one."""
     service_name = instance_of(task).rpartition(".")[0]
     if not service_name:
-        raise InvalidInput(f"{task!r} is not an instance; give one like {task}.0, from: mesos-actor show {task}")
+        raise InvalidInput(f"{task!r} is not an instance; give one like {task}.0, from: {command('show', task)}")
 
     found = the_service(cluster, job or service_name)
     if service_name == str(found["number"]):

@@ -16,6 +16,7 @@ from mesos_actor.features.job_client.shell.local_files import checked_batch
 from mesos_actor.features.job_client.shell.service_file import read_services
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.progress import activity
 from mesos_actor.simulation.cluster.cluster import UnfitJob
 from mesos_actor.simulation.drawing.bad_days import LENGTH_S, draw_bad_day, plan_calm_day
@@ -48,7 +49,7 @@ def simulate_files(paths: Sequence[Path], machines: list[Machine], task_s: float
         fail(f"{error}. To describe your own hosts, use --hosts, --resources and --attributes")
     except AssertionError as error:
         replay = Replay(broken=broken_by(error), trial=day).write(output)
-        fail(f"the cluster has a bug, and not your file: {error}\nsee what happened: mesos-actor replay {replay}")
+        fail(f"the cluster has a bug, and not your file: {error}\nsee what happened: {command('replay', replay)}")
 
     print(f"Bad days: {len(seeds)}, of {LENGTH_S // 60} minutes. Hosts: {len(machines)}, with {machines[0].resources}")
     _print_table([_service_row(name, harms) for name in names if name in harms[seeds[0]].services])

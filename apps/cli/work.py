@@ -31,6 +31,7 @@ from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.clients import KillByOperator, Needs, ReleaseRestored, TimeRequest
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection, new_id
@@ -86,14 +87,13 @@ def _meant_attempts(cluster: Connection, word: str, job: JobRow) -> list[JobRow]
 def _cancel_instance(cluster: Connection, target: JobTarget) -> None:
     job = target.job
     if kind_of(job) != "batch":
-        retire = (
-            f"; to have one instance fewer: mesos-actor service retire {target.part}"
-            if kind_of(job) == "service"
-            else ""
-        )
+        number = job["number"]
+        kill = command("kill", target.part, "--job", number)
+        advice = f"end the task with: {kill}, or the job with: {command('cancel', number)}"
+        if kind_of(job) == "service":
+            advice += f"; to have one instance fewer: {command('service', 'retire', target.part, '--job', number)}"
         fail(
-            f"{target.part} is a task of {label(job)}, which is not a batch; end the task with: mesos-actor kill "
-            f"{target.part}, or the job with: mesos-actor cancel {job['number']}{retire}",
+            f"{target.part} is a task of {label(job)}, which is not a batch; {advice}",
             Exit.WRONG_USE,
         )
     told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
@@ -252,8 +252,8 @@ def _batches(cluster: Connection, names: list[str]) -> list[JobTarget]:
 
     for job, _ in targets:
         if has_ended(job):
-            command = "submit --again" if submitted_kind(job) else "show"
-            fail(f"{label(job)} has ended; see: mesos-actor {command} {job['number']}", Exit.WRONG_USE)
+            verb = ("submit", "--again") if submitted_kind(job) else ("show",)
+            fail(f"{label(job)} has ended; see: {command(*verb, job['number'])}", Exit.WRONG_USE)
         if (submitted_kind(job) or kind_of(job)) != "batch":
             fail(
                 f"{label(job)} is not a batch that `submit` or `run` has started; see: mesos-actor jobs", Exit.WRONG_USE
@@ -284,8 +284,9 @@ def kill(
         raise BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
     target = cluster.ask(lambda client: resolve(client, task, job))
     if not target.part:
+        number = target.job["number"]
         fail(
-            f"{task!r} is a job; end it with: mesos-actor cancel {task}; or see: mesos-actor tasks {task}",
+            f"{task!r} is a job; end it with: {command('cancel', number)}; or see: {command('tasks', number)}",
             Exit.WRONG_USE,
         )
     if for_good:

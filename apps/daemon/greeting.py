@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shlex
 from pathlib import Path
 
 from mesos_actor.apps.daemon.start_config import KINDS, StartConfig
 from mesos_actor.protocol.errors import SecurityError
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime.config_values import host_and_port, join_host_port
 from mesos_actor.runtime.credentials import LOCAL_CONTEXT, current_context, default_masters, store_default_masters
@@ -39,9 +39,9 @@ def greeting(config: StartConfig, role: str, where: str, *, may_send_requests: b
     else:
         words = ["status", *options]
     if may_send_requests:
-        lines.append(f"next, in another terminal: mesos-actor {shlex.join(words)}")
+        lines.append(f"next, in another terminal: {command(*words)}")
     if is_open and not config.insecure:
-        lines.append(f"to add a host: mesos-actor {shlex.join(['invite', 'agent', *options])}")
+        lines.append(f"to add a host: {command('invite', 'agent', *options)}")
 
     what = "it" if role == "master" else "it with its tasks"
     how = config.stop_command() if config.lifetime is None else f"kill {os.getpid()}"

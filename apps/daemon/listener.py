@@ -12,6 +12,7 @@ from mesos_actor.apps.daemon.greeting import OPENED_FILE
 from mesos_actor.apps.daemon.start_config import ProcessRole, StartConfig, own_hosts, own_master, recorded_name
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import node_of
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime.config_values import host_and_port, master_addresses
 from mesos_actor.runtime.logs import Level, Log
@@ -201,7 +202,7 @@ def keys_of(config: StartConfig, role: str) -> Keys:
     directory = config.key_dir or user_key_dir()
     if role == "agent":
         return load_keys(directory, "ask an operator for an invitation (`mesos-actor invite agent`)")
-    init = f"`mesos-actor init --key-dir {directory}`"
+    init = f"`{command('init', '--key-dir', directory)}`"
     return load_keys(directory, f"copy another master's key directory there or, for a new cluster, run {init}")
 
 

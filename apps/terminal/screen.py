@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 
 from mesos_actor.apps.terminal.style import DIM, YELLOW, Style
 from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.runtime.chosen_cluster import on_cluster
 from mesos_actor.runtime.escaping import escaped
 from mesos_actor.runtime.standard_streams import complain
 
@@ -100,7 +101,7 @@ def draw(text: str, footer: str, failure: str = "") -> None:
         lines = lines[: height - 1]
         footer = f"{hidden} more lines; {footer}"
     # Erase before writing: without wrapping, erasing afterwards would remove the last character of a full line.
-    body = "".join(f"\x1b[K{escaped(line)}\n" for line in lines)
+    body = "".join(f"\x1b[K{escaped(on_cluster(line))}\n" for line in lines)
     _control(f"\x1b[H{body}\x1b[J\x1b[{height};1H{escaped(style.paint(footer, DIM))}")
 
 

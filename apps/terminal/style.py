@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from typing import IO, NamedTuple
 
@@ -25,6 +26,9 @@ _WORDS = {
 }
 COLOUR_OF = {word: colour for colour, words in _WORDS.items() for word in words.split()}
 """The colour of each word for a state."""
+
+_WORD = r"\S*mesos-actor\s[a-z](?:'[^']*'|[^;`)\n])*?(?:[;`)]\S*|[,.:](?=\s)|$)|\S+"
+"""A word, or one of our commands up to the next punctuation mark."""
 
 
 class Style(NamedTuple):
@@ -64,11 +68,12 @@ class Style(NamedTuple):
         return self.paint(on * full, YELLOW if fraction >= 0.9 else GREEN) + self.paint(off * (length - full), DIM)
 
     def wrap(self, text: str, indent: int = 0) -> list[str]:
-        """Split text at spaces into lines that fit after `indent` columns. Ids and paths stay whole."""
+        """Split text at spaces into lines that fit after `indent` columns. Ids, paths and our commands stay whole,
+        so that they can be pasted."""
         if not self.width or indent + text_width(text) <= self.width:
             return [text]
         lines = [""]
-        for word in text.split():
+        for word in re.findall(_WORD, text):
             longer = f"{lines[-1]} {word}".lstrip()
             lines[-1:] = [longer] if not lines[-1] or indent + text_width(longer) <= self.width else [lines[-1], word]
         return lines

@@ -21,6 +21,7 @@ from mesos_actor.features.jobs.specs.fields import index_texts, nearest, parse_i
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.resources.ranges import canonical
+from mesos_actor.protocol.suggestions import command
 
 Selection = Mapping[str, set[int]]
 """A group's name -> some of its indexes."""
@@ -171,7 +172,7 @@ def _why_nothing_runs(named: Selection | None, running: Mapping[str, Selection])
     for framework_id, selection in running.items():
         if named is None or _without(named, selection) != named:
             number = id_number(framework_id)
-            return f"the batch has not ended, and job {number} has those instances; see: mesos-actor wait {number}"
+            return f"the batch has not ended, and job {number} has those instances; see: {command('wait', number)}"
     if named is None:
         return NOTHING_LEFT
     return f"these instances have finished: {selection_text(named)}; to repeat them, submit the batch without --again"

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from mesos_actor.features.jobs.specs.services import STOP_FIRST, service_spec
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.variables import ESCAPE
 
 T = TypeVar("T")
@@ -219,7 +220,9 @@ class _ServiceBuilder:
 
     def secret(self, use: _Field) -> str:
         source = self.source["secrets"][use.read("")]["source"]
-        self.add_note(use, f"the value is not in the file; store it: mesos-actor secret set {_name(source.read(''))}")
+        self.add_note(
+            use, f"the value is not in the file; store it: {command('secret', 'set', _name(source.read('')))}"
+        )
         return _name(source.read(""))
 
     def add_image_options(self, image: _Field, force_pull: str) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, JobState, state_of_outcome
 
 if TYPE_CHECKING:
@@ -124,7 +125,7 @@ def away_text(framework: JobRow) -> str:
     job = framework["job"]
     what = f"{job['kind']} {framework['name']} ({number}): its scheduler"
     if not job["complete"]:
-        fix = f"mesos-actor cancel {number}"
+        fix = command("cancel", number)
         return f"{what} waits for the rest of the submission; if that was interrupted, remove the job with: {fix}"
 
     text = f"{what} is being started by the leading master"

@@ -22,6 +22,7 @@ from mesos_actor.features.slurm.allocation import Allocation, Node
 from mesos_actor.features.slurm.listing import checked_request
 from mesos_actor.features.slurm.options import BadOption, Options, merged
 from mesos_actor.features.slurm.request import LABEL, NO_INDEX, Request, array_text, runs_of
+from mesos_actor.protocol.suggestions import command
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import JobRow
@@ -122,7 +123,7 @@ class SlurmOrigin(Origin):
         arguments = ["ARGUMENTS"] if options.pop(_ARGUMENTS, None) is not None else []
         words = ["sbatch", *(f"--{name}={value}" if value else f"--{name}" for name, value in options.items())]
         if request.command == _PIPED:
-            line = f"mesos-actor show --definition {self.job['number']} | {shlex.join(words)}"
+            line = f"{command('show', '--definition', self.job['number'])} | {shlex.join(words)}"
         elif request.command == _WRAPPED:
             line = shlex.join([*words, "--wrap", self.command()])
         else:

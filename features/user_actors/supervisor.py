@@ -20,13 +20,14 @@ from mesos_actor.features.user_actors.directory import Directory, Entry
 from mesos_actor.features.user_actors.frames import Assignment, Name, encode
 from mesos_actor.features.workers.environment import BUILDING, Environment, with_modules
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
-from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
+from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId, id_number
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
 from mesos_actor.protocol.messages.clients import Needs, QueryResult
 from mesos_actor.protocol.messages.jobs import Fault, Pending, Progress
 from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import Source, TaskState, is_terminal, must_be_killed
 from mesos_actor.protocol.validation.workdirs import WorkdirName, workdir_labels
 
@@ -272,7 +273,7 @@ class ActorSupervisor(BuiltInFramework):
 
     def _no_capacity(self, constraints: Sequence[str]) -> str:
         hosts = f"no host that meets {', '.join(constraints)}" if constraints else "no host"
-        return f"{hosts} has capacity for it yet; see: mesos-actor why {self.name}"
+        return f"{hosts} has capacity for it yet; see: {command('why', id_number(self.framework_id))}"
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         sites = [_Site(offer) for offer in offers]

@@ -16,6 +16,7 @@ from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.quotas import Quota, TimeLimit
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.network import BRIDGE, MAX_SEGMENT, SEGMENTS
 from mesos_actor.protocol.validation.quotas import amounts_text, lineage, update_error
 from mesos_actor.protocol.validation.time_limits import time_limits_error
@@ -149,6 +150,6 @@ def unused_role_error(access: Access, quotas: Iterable[Quota]) -> str | None:
         amounts = quota.limits or quota.user_limits
         return (
             f"'{quota.role}' is a user, and a quota is for a role. To limit each member of the team, use: "
-            f"mesos-actor quota set {team} --each-user {amounts_text(amounts, ',') if amounts else 'AMOUNTS'}"
+            f"{command('quota', 'set', team, '--each-user', amounts_text(amounts, ',') if amounts else 'AMOUNTS')}"
         )
     return None

@@ -102,6 +102,7 @@ _TOLD: pytest.StashKey[BaseException] = pytest.StashKey()
 
 def _read(path: Path) -> Replay:
     from mesos_actor.protocol.errors import InvalidInput
+    from mesos_actor.protocol.suggestions import command
     from mesos_actor.simulation.runs.replay import read_replay
 
     try:
@@ -109,7 +110,7 @@ def _read(path: Path) -> Replay:
     except InvalidInput as error:
         raise pytest.UsageError(f"--sim-replay {error}") from None
     if not found.test:
-        raise pytest.UsageError(f"--sim-replay {path}: is no test's; play it by: mesos-actor replay {path}")
+        raise pytest.UsageError(f"--sim-replay {path}: is no test's; play it by: {command('replay', path)}")
     if found.machine:
         raise pytest.UsageError(f"--sim-replay {path}: holds no steps of its state machine; run: pytest '{found.test}'")
     return found

@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 
 from mesos_actor.protocol.errors import InternalError, MesosActorError
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.simulation.cluster.cluster import BrokenPromise
 from mesos_actor.simulation.drawing.queues import draw_queue_scene
 from mesos_actor.simulation.drawing.tiny_runs import draw_tiny_runs
@@ -113,12 +114,8 @@ def _naming_seed(seed: int, *, queues: bool, strict: bool) -> Iterator[None]:
 
 def command_for(seed: int, *, queues: bool, strict: bool) -> str:
     """Return the command that runs one seed again."""
-    command = f"mesos-actor sim --seed {seed} --runs 1"
-    if queues:
-        command += " --queues"
-    if strict:
-        command += " --strict"
-    return command
+    flags = [flag for flag, is_set in (("--queues", queues), ("--strict", strict)) if is_set]
+    return command("sim", "--seed", seed, "--runs", 1, *flags)
 
 
 def play_seeds(
@@ -247,7 +244,7 @@ def write_down(found: FailingRun, directory: Path = Path(DIRECTORY)) -> FailingR
     run = play(found.trial)
     replay = Replay(broken=found.broken, trial=found.trial, digest=run.sim.world.digest if run.sim else "")
     found.file = str(replay.write(directory))
-    again = [f"mesos-actor replay {found.file}"]
+    again = [command("replay", found.file)]
     if run.sim is not None and isinstance(run.error, BrokenPromise):
         found.story = tell_story(run.sim, run.error.breach, found.trial.faults, again)
     elif run.sim is not None:

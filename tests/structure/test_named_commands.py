@@ -37,7 +37,7 @@ NOT_COMMANDS = {
     ("scripts/release/deb", "-delete"),
 }
 """What only looks like one of our commands: the file, and the first word."""
-MAY_NAME_A_COMMAND = re.compile(rf"mesos-actor |`({'|'.join([*COMMANDS, *REMOVED_GROUPS])})[\s\"]")
+MAY_NAME_A_COMMAND = re.compile(rf"mesos-actor |\bcommand\(|`({'|'.join([*COMMANDS, *REMOVED_GROUPS])})[\s\"]")
 """Parsing is most of this test's time, so a module without a match is not parsed."""
 
 
@@ -69,6 +69,12 @@ def _strings(path: Path) -> Iterator[str]:
             yield "".join(str(part.value) if isinstance(part, ast.Constant) else "VALUE" for part in node.values)
         elif isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in pieces:
             yield node.value
+        elif isinstance(node, ast.Call) and getattr(node.func, "id", "") == "command" and _is_text(node.args[:1]):
+            yield " ".join(["mesos-actor", *(word.value if _is_text([word]) else "VALUE" for word in node.args)])
+
+
+def _is_text(arguments: list[ast.expr]) -> bool:
+    return any(isinstance(argument, ast.Constant) and isinstance(argument.value, str) for argument in arguments)
 
 
 def _commands_of_module(path: Path) -> Iterator[list[str]]:

@@ -35,6 +35,7 @@ from mesos_actor.protocol.messages.events import ClusterEvent
 from mesos_actor.protocol.messages.hosts import HANDLES_DRAINS, MachineId
 from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
 from mesos_actor.protocol.resources.text import amount_text
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.protocol.validation.hosts import canonical, machine_ids
 
@@ -284,7 +285,7 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
         if fault.kind == "stranded" and fault.text:
             return f"{fault.text}; drain --force does not wait"
     number = id_number(framework.framework_id)
-    return f"the job's scheduler ends the tasks when that is safe; if this takes long, see: mesos-actor why {number}"
+    return f"the job's scheduler ends the tasks when that is safe; if this takes long, see: {command('why', number)}"
 
 
 def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
@@ -486,7 +487,8 @@ def _add_details(view: View, framework: FrameworkEntry, agent: AgentEntry, row: 
     row["text"] = f"the host is {row['reason']}"
     if agent.cordon and agent.cordon.reason:
         row["text"] += f": {agent.cordon.reason}"
-    row["advice"] = f"mesos-actor {'maintenance up' if agent.down else 'uncordon'} {agent.info.hostname}"
+    verb = ("maintenance", "up") if agent.down else ("uncordon",)
+    row["advice"] = command(*verb, agent.info.hostname)
 
 
 def _standing(view: View, framework: FrameworkEntry) -> str:

@@ -31,6 +31,7 @@ from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.protocol.ids import TaskId, id_number
 from mesos_actor.protocol.messages.clients import Needs
 from mesos_actor.protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind, Progress
+from mesos_actor.protocol.suggestions import task_words
 from mesos_actor.protocol.task_state import NEVER_RAN, Notice, TaskState
 
 FRAMEWORK_GRACE_US = 5 * SECOND_US
@@ -56,10 +57,8 @@ FAILURES_SHOWN_US = 600 * SECOND_US
 """How long failed launches stay a problem after the last one, unless a task starts."""
 
 
-def of_framework(
-    view: View, finder: ObstacleFinder, framework: FrameworkEntry, is_name_unique: bool
-) -> Iterator[Problem]:
-    """Yield the problems of one framework. Commands use its name if that is enough, and otherwise its number."""
+def of_framework(view: View, finder: ObstacleFinder, framework: FrameworkEntry) -> Iterator[Problem]:
+    """Yield the problems of one framework. Commands use its number, since a name means the reader's own job first."""
     if not framework.is_active:
         since_us = framework.deadline_us - framework.info.failover_timeout_ms * 1_000
         if framework.scheduler_problem or view.now_us - since_us >= FRAMEWORK_GRACE_US:
@@ -88,7 +87,7 @@ def of_framework(
                     continue  # it merely waits its turn
             if fault.kind == "unplaced" and obstacle is None and _waits_its_turn(view, finder, framework, progress):
                 continue
-            problem = _of_fault(view, framework, progress, fault, since_us, is_name_unique)
+            problem = _of_fault(view, framework, progress, fault, since_us)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
             yield replace(problem, **_advice(cause)) if cause else problem
     if obstacle is not None and is_hopeless and WAITING.isdisjoint(framework.faults_since_us):
@@ -248,9 +247,7 @@ def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
     )
 
 
-def _of_fault(
-    view: View, framework: FrameworkEntry, progress: Progress, fault: Fault, since_us: int, is_name_unique: bool
-) -> Problem:
+def _of_fault(view: View, framework: FrameworkEntry, progress: Progress, fault: Fault, since_us: int) -> Problem:
     name = framework.info.name
     framework_id = framework.framework_id
     required = progress.wanted - progress.excused
@@ -261,8 +258,9 @@ def _of_fault(
     unit = (framework.job.properties if framework.job else PLAIN_FRAMEWORK).unit
     ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, *unit)} ready"
     instances = counted(fault.count, *unit)
-    logs = command("logs", "--stderr", fault.task_id, *(() if is_name_unique else ("--job", _number(framework))))
-    why = command("why", name if is_name_unique else _number(framework))
+    number = _number(framework)
+    logs = command("logs", "--stderr", *task_words(framework_id, fault.task_id))
+    why = command("why", number)
     kind = f"{'job' if framework.job is None else framework.job.kind}-{fault.kind}"
     problem = partial(
         Problem, kind=kind, since_us=since_us, count=fault.count, framework_id=framework_id, task_id=fault.task_id
@@ -277,7 +275,7 @@ def _of_fault(
             title = f"{name} cannot start"
             text = f"{ready}. {refusal} {sentence(fault.text)}".strip()
             remedy = "Correct the cause. The cluster tries again automatically."
-            line = command("service", "retry", name)
+            line = command("service", "retry", number)
         case "failing":
             title = f"{name} keeps failing"
             text = " ".join(filter(None, (f"{ready}.", _last_end(framework, fault.task_id), sentence(fault.text))))
@@ -300,19 +298,19 @@ def _of_fault(
             title = ready
             text = sentence(fault.text)
             remedy = "Correct the service, and retry."
-            line = command("service", "retry", name)
+            line = command("service", "retry", number)
         case "volume-lost":
             title = f"{name} has lost its volume"
             text = f"{fault.text} was destroyed, or its host is gone. {name} does not start without its data."
             remedy = "Restore the volume from a backup, and then retry. To start without the data, add --empty."
-            line = command("service", "retry", name)
+            line = command("service", "retry", number)
         case "mount-missing":
             title = f"{name} waits for a volume"
             text = f"{ready}. {sentence(fault.text)}"
             remedy = "Provide the volume, or correct `mounts` in the service's file."
             line = command("volume", "list")
         case "update-stopped" | "rolled-back":
-            return _of_update(problem, name, progress, fault, severity, why)
+            return _of_update(problem, name, progress, fault, severity, number)
         case "stranded":
             title = f"{name} has {instances} on a draining host with nowhere to go"
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
@@ -327,12 +325,13 @@ def _of_fault(
                 )
             line = why
         case _:
-            return _of_warning(problem, name, progress, fault, why)
+            return _of_warning(problem, name, progress, fault, number)
     return problem(severity=severity, title=title, text=text, remedy=remedy, command=line)
 
 
-def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault: Fault, why: str) -> Problem:
+def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault: Fault, number: str) -> Problem:
     """Complete `problem` for a fault that is never critical."""
+    why = command("why", number)
     match fault.kind:
         case "starved":
             title = f"{name} has no running task"
@@ -350,17 +349,17 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
             title = f"The update of {name} waits"
             text = sentence(f"No instance is stopped yet: {fault.text}")
             remedy = "The update goes on by itself when that has changed."
-            line = command("show", name)
+            line = command("show", number)
         case "not-scaling":
             title = f"{name} cannot read the number by which it scales"
             text = sentence(f"The service keeps {counted(progress.wanted, 'instance', 'instances')}: {fault.text}")
             remedy = "Correct the source of the number, or the table `scale` in the service's file."
-            line = command("show", name)
+            line = command("show", number)
         case _:
             title = f"The last run of {name} did not finish"
             text = sentence(fault.text)
             remedy = "Correct the cause, and start a run."
-            line = command("cron", "trigger", name)
+            line = command("cron", "trigger", number)
     return problem(severity="warning", title=title, text=text, remedy=remedy, command=line)
 
 
@@ -390,7 +389,7 @@ def _explain_unplaced(view: View, framework: FrameworkEntry, progress: Progress,
 
 
 def _of_update(
-    problem: partial[Problem], name: str, progress: Progress, fault: Fault, severity: Severity, why: str
+    problem: partial[Problem], name: str, progress: Progress, fault: Fault, severity: Severity, number: str
 ) -> Problem:
     """Complete `problem` for an update that has stopped or was rolled back."""
     if fault.kind == "rolled-back":
@@ -399,14 +398,14 @@ def _of_update(
             title=f"The update of {name} was rolled back",
             text=sentence(fault.text),
             remedy="Correct the service's file and apply it. To keep the last good version, apply that version's file.",
-            command=command("service", "history", name),
+            command=command("service", "history", number),
         )
     return problem(
         severity=severity,
         title=f"The update of {name} has stopped",
         text=sentence(f"version {progress.version} did not come up: {fault.text}"),
         remedy="Correct the service's file and apply it" + (", or roll back." if progress.can_roll_back else "."),
-        command=command("service", "rollback", name) if progress.can_roll_back else why,
+        command=command("service", "rollback", number) if progress.can_roll_back else command("why", number),
     )
 
 

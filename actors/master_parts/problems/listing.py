@@ -54,7 +54,7 @@ _UNEXAMINED = Problem(
     title="Not all waiting jobs were compared with the hosts",
     text="That would take too long, so this list may lack jobs that no host can hold.",
     remedy="See the reason of each waiting job.",
-    command=command("queue"),
+    command=command("jobs", "--state", "waiting"),
 )
 
 
@@ -75,7 +75,6 @@ def problems(view: View) -> list[Problem]:
         found += view.supply.problems(view.now_us)
     live = view.viewer.frameworks()
     found += of_newer_instances(view.cluster, live)
-    names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
     found += (of_ignored_label(framework) for framework in live if framework.label_error)
     finder = ObstacleFinder(view)
     for framework in _without_repeats(live, view.viewer.principal):
@@ -86,7 +85,7 @@ def problems(view: View) -> list[Problem]:
         elif framework.is_active and _waits_for_driver(view, framework):
             continue
         elif framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
-            found += of_framework(view, finder, framework, names[framework.info.name] == 1)
+            found += of_framework(view, finder, framework)
         if framework.job is None and KIND_LABEL not in framework.info.labels:
             found += of_failed_launches(framework, view.now_us)
         if framework.job is not None and framework.job.properties.has_service_instances:

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Literal
 
 import msgspec
+
+from mesos_actor.protocol.suggestions import command as command
 
 Severity = Literal["critical", "warning"]
 MAX_NAMED = 3
 """The most names that one sentence of a problem lists; the others are counted."""
 MAX_QUOTED_CHARS = 300
 """The most characters of a client's text that a problem repeats. `status` has many problems in one row."""
-_PLAIN = re.compile(r"[\w@%+=:,./][\w@%+=:,./-]*", re.ASCII)
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,17 +39,6 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     task_id: str = ""
     role: str = ""
     """The role of the job whose owner can mend it. Empty: it is the operators' problem."""
-
-
-def command(*words: str) -> str:
-    """Return the command line `mesos-actor WORDS`. Names come from clients, so each word is quoted where needed."""
-    return " ".join(("mesos-actor", *map(_quoted, words)))
-
-
-def _quoted(word: str) -> str:
-    if _PLAIN.fullmatch(word.lstrip("-")):
-        return word
-    return "'" + "".join(c if c.isprintable() else "?" for c in word).replace("'", "'\\''") + "'"
 
 
 def quoted(text: str) -> str:

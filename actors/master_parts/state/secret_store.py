@@ -12,6 +12,7 @@ from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.registry import SecretRecord
 from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.protocol.passed_variables import PREFIX
+from mesos_actor.protocol.suggestions import command
 
 ClusterKeys = Callable[[], Sequence[bytes]]
 """A function that returns the valid keys for secrets, the current one first; none in a cluster without keys."""
@@ -81,7 +82,9 @@ class SecretStore:
         for name in (name for name in names if name not in found):
             record = self._find(role, name)
             if record is None:
-                return f"Role {role!r} has no secret {name!r}; create it: mesos-actor secret set {name} --role {role!r}"
+                return (
+                    f"Role {role!r} has no secret {name!r}; create it: {command('secret', 'set', name, '--role', role)}"
+                )
             if (data := self.unseal(record)) is None:
                 return f"Secret {record.path!r} was encrypted with a key that this master does not have; set it again"
             if len(data) + sum(len(secret.data) for secret in found.values()) > MAX_LAUNCH_BYTES:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from mesos_actor.protocol.suggestions import command
+
 ANY_NAME = "NAME"
 """As the second word of a guess, this stands for any word that is not an option."""
 
@@ -135,7 +137,7 @@ def answer_guess(words: Sequence[str]) -> str:
     for spelling in _spellings_of(words):
         guesses = [guess for guess in GUESSES if spelling in guess.spellings()]
         if guesses:
-            steps = [f"{guess.purpose}, use: mesos-actor {guess.command}" for guess in guesses]
+            steps = [f"{guess.purpose}, use: {command()} {guess.command}" for guess in guesses]
             return f"{_cause(spelling)}. To {'; to '.join(steps)}"
     return ""
 

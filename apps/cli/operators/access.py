@@ -25,6 +25,7 @@ from mesos_actor.features.jobs.shell.roles import ask_role
 from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, OWN_USER, RIGHTS, Access
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from mesos_actor.protocol.messages.values import FrameworkInfo
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.access import changed_table
 from mesos_actor.runtime.connection import Connection, new_id
 
@@ -69,7 +70,7 @@ def _suggest_quotas(cluster: Connection, rules: Iterable[AccessRule]) -> None:
     for role in sorted(roles - {row["role"] for row in cluster.query("quotas")}):
         note(
             f"the role {role} has no quota, so it may fill the cluster, and nothing is kept free for it; set one: "
-            f"mesos-actor quota set {role} --guarantee cpus:N,mem:SIZE --limit cpus:N,mem:SIZE"
+            f"{command('quota', 'set', role, '--guarantee', 'cpus:N,mem:SIZE', '--limit', 'cpus:N,mem:SIZE')}"
         )
 
 

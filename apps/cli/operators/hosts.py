@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 
@@ -30,6 +29,7 @@ from mesos_actor.protocol.messages.hosts import (
     UncordonAgent,
 )
 from mesos_actor.protocol.messages.values import Unavailability
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.hosts import check_maintenance, is_ip, removal_error
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.moments import unix_time_s
@@ -127,9 +127,7 @@ def _suggest_moves(cluster: Connection, agent: HostRow, lose: Sequence[str]) -> 
         return
     for row in cluster.query("volumes", {"agent_id": agent["agent_id"]}):
         if "resource" in row and row["volume_id"] not in lose:
-            line = shlex.join(
-                ("mesos-actor", "volume", "move", row["volume_id"], "--role", row["role"], "--to", "HOST")
-            )
+            line = command("volume", "move", row["volume_id"], "--role", row["role"], "--to", "HOST")
             note(printable(f"mesos-actor: a drain moves no volume; use: {line}"))
 
 
@@ -148,7 +146,8 @@ def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
         nonlocal shown
         host = next((row for row in rows if row["kind"] == "host"), None)
         if host is None or host["mode"] not in ("draining", "drained", "down"):
-            raise InvalidInput(f"{name}: the drain was cancelled; see: mesos-actor events --agent {agent['agent_id']}")
+            events = command("events", "--agent", agent["agent_id"])
+            raise InvalidInput(f"{name}: the drain was cancelled; see: {events}")
         holders = [row for row in rows if row["kind"] == "holder"]
         losses = host.get("at_stake", {})
         if losses and until_gone and (host["mode"] == "drained" or host["state"] == "unreachable"):

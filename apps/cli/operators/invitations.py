@@ -29,6 +29,7 @@ from mesos_actor.features.job_client.shell.teams import give_team
 from mesos_actor.protocol.errors import InvalidInput, Unanswered
 from mesos_actor.protocol.keys import MAX_USES, UNKNOWN_INVITATION, invitation_error
 from mesos_actor.protocol.messages.access import Invite, Join, PublishedKeys
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.network import is_loopback
 from mesos_actor.runtime import credentials
 from mesos_actor.runtime.client import Client, new_id
@@ -127,14 +128,14 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection, key
         file=sys.stderr,
         flush=True,
     )
-    print(f"mesos-actor join {token}")
+    print(command("join", token))
 
 
 def _how_to_open() -> str:
     address = outward_address().strip("[]") or "ADDRESS"
     return (
         "To open this cluster to other hosts, with its jobs: press Ctrl-C where it runs, "
-        f"repeat your command as `mesos-actor start --advertise {address} …`, and invite again."
+        f"repeat your command as `{command('start', '--advertise', address)} …`, and invite again."
     )
 
 

@@ -21,6 +21,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Node, Principal, address, node_of
 from mesos_actor.protocol.keys import secret_digest
 from mesos_actor.protocol.messages.access import RevokeKeys, SetHttpSecret
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import new_id
 from mesos_actor.runtime.credentials import credentials, given_key_dir
 from mesos_actor.runtime.fan_out import fan_out
@@ -243,10 +244,10 @@ def warn_of_credentials(cluster: SecureConnection, owner: str) -> None:
     """
     jobs = [row for row in cluster.query("frameworks", {"principal": owner}) if row["state"] != "removed"]
     if jobs:
-        numbers = " ".join(str(job["number"]) for job in jobs)
+        cancel = command("cancel", *(job["number"] for job in jobs))
         note(
             f"warning: the jobs of {owner} go on, and get credentials whenever {owner} has a key. If a key was stolen, "
-            f"the thief may have changed those jobs. End them before {owner} joins again: mesos-actor cancel {numbers}"
+            f"the thief may have changed those jobs. End them before {owner} joins again: {cancel}"
         )
 
 
@@ -275,7 +276,7 @@ def revoke_in_cluster(cluster: SecureConnection, name: str, *, spares_hosts: boo
     if any(name in rule.get("members", ()) for rule in table["rules"]):
         print(
             f"before colleagues can take over services and cron jobs, remove {name} from the team: "
-            f"mesos-actor team remove {name}"
+            f"{command('team', 'remove', name)}"
         )
     invited = {row["name"] for row in known if row.get("invited_by") == name and row["source"] in ("joined", "made")}
     if guests := sorted(invited - {name}):

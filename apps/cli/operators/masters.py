@@ -15,6 +15,7 @@ from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, siz
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.messages.clients import FinishUpgrade
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime import registry_client
 from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.config_values import host_and_port, join_host_port, name_of
@@ -163,7 +164,7 @@ def _advice(row: Row) -> str:
             f"; missing: {others}" if others else ""
         )
     if row["state"] == "joining":
-        return f"{row['master']} has no vote until you add it: mesos-actor masters add {row['master']}"
+        return f"{row['master']} has no vote until you add it: {command('masters', 'add', row['master'])}"
     if row["state"] == "refused":
         return f"{row['master']}: {row['problem']}"
     if _is_silent(row):

@@ -18,6 +18,7 @@ from mesos_actor.apps.terminal.cells import Quantity, duration
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.protocol.durations import exact_text
 from mesos_actor.protocol.messages.hosts import RemovePool
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection, new_id
 
 if TYPE_CHECKING:
@@ -135,7 +136,7 @@ def remove(
     hosts = [host["hostname"] for host in _find_pool(cluster, name)["hosts"]]
     cluster.request(RemovePool(new_id(), name, forget))
     if hosts and not forget:
-        print(f"pool {name}: removed once its hosts have left; see: mesos-actor pool show {name}")
+        print(f"pool {name}: removed once its hosts have left; see: {command('pool', 'show', name)}")
         return
 
     print(f"pool {name}: removed")

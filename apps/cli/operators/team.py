@@ -26,6 +26,7 @@ from mesos_actor.features.job_client.shell.teams import (
 )
 from mesos_actor.protocol.access import Access, people_in
 from mesos_actor.protocol.new_teams import is_own_team
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
 
 Member = Annotated[str, Argument(metavar="USER", help="The person's name in the cluster.")]
@@ -46,7 +47,7 @@ def add(
     """Add a member to a team. If the member has no key yet, print the command with which the member joins."""
     add_member(cluster, team, user)
     if user in ask_key_holders(cluster):
-        note(f"{user} has a key or an invitation already. For another invitation: mesos-actor invite user {user}")
+        note(f"{user} has a key or an invitation already. For another invitation: {command('invite', 'user', user)}")
     else:
         invitations.user(user, expires=INVITATION_S, cluster=cluster)
 

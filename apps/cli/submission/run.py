@@ -56,6 +56,7 @@ from mesos_actor.protocol.ids import Address, FrameworkId, TaskId, id_number
 from mesos_actor.protocol.messages.containers import STREAMS
 from mesos_actor.protocol.messages.values import OutputFile, OutputLimit, Status
 from mesos_actor.protocol.passed_variables import left_at_home_note
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import Notice, Reason
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.logs import Log
@@ -247,7 +248,7 @@ class Foreground(InstanceScheduler):
         elif name != NOTHING_FITS:
             super().on_timer(name)
         elif not self._has_launched and not self.abort and not self._waits.told:
-            _tell(f"waiting for a host with free capacity; see: mesos-actor why {id_number(self.framework_id)}")
+            _tell(f"waiting for a host with free capacity; see: {command('why', id_number(self.framework_id))}")
             self._ask_for_place()
 
     def _ask_for_place(self) -> None:
@@ -426,7 +427,7 @@ class Foreground(InstanceScheduler):
             self._finish()
         elif self.count == 1 and self.now_s >= self._last_words_end_s:  # of several, some may have finished
             self.cancel_timer(SHOW)
-            _tell(f"the rest of the output is not shown; see: mesos-actor logs {id_number(self.framework_id)}")
+            _tell(f"the rest of the output is not shown; see: {command('logs', id_number(self.framework_id))}")
             self._finish()
 
     def _is_done(self) -> bool:
@@ -503,7 +504,7 @@ class Foreground(InstanceScheduler):
             tasks += f" and {len(left) - MAX_NAMED} more"
         _tell(
             f"interrupted while no master answers: {tasks} may run on; {leaving_text(self.left_for_s or 0)}; "
-            f"to end it sooner: mesos-actor cancel {id_number(self.framework_id)}"
+            f"to end it sooner: {command('cancel', id_number(self.framework_id))}"
         )
 
     def _tell_of_failure(self, failure: FailedInstance) -> None:

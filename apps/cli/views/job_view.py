@@ -38,6 +38,7 @@ from mesos_actor.features.jobs.summary import (
     state_of,
 )
 from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 
@@ -299,7 +300,7 @@ def print_job(found: Description, report: JobReport) -> None:
         running_first = sorted(listed, key=lambda task: task["state"] != "RUNNING")
         print("", *View().lines(running_first[:MAX_TASKS], TASKS, style), sep="\n")
     if len(listed) > MAX_TASKS:
-        print(f"and more; see: mesos-actor tasks {job['number']}")
+        print(f"and more; see: {command('tasks', job['number'])}")
 
 
 def _print_curves(found: Description) -> None:

@@ -17,6 +17,7 @@ from mesos_actor.apps.cli.views.status_view import lines_of_problem
 from mesos_actor.apps.terminal.style import Style
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, RESTORE_ADVICE, away_text, count_waiting, submitted_kind
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE
 
 if TYPE_CHECKING:
@@ -75,7 +76,7 @@ def _print_fetches(fetching: Sequence[TaskRow]) -> None:
         tasks = counted(count, "task has", "tasks have")
         print(printable(f"{tasks} not started yet, because {host} is {progress}."))
     if len(counts) > MAX_TEXTS:
-        print(f"Further tasks wait likewise; see: mesos-actor show {id_number(fetching[0]['framework_id'])}")
+        print(f"Further tasks wait likewise; see: {command('show', id_number(fetching[0]['framework_id']))}")
 
 
 def waiting_reason(rows: Sequence[Explanation]) -> str:
@@ -148,10 +149,11 @@ def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[st
     if wait := framework.get("checkpoint_wait"):
         number = framework["number"]
         yield f"The instance {wait}."
-        yield f"To start without it: mesos-actor cancel {number}; mesos-actor submit --again {number} --from-scratch"
+        again = command("submit", "--again", number, "--from-scratch")
+        yield f"To start without it: {command('cancel', number)}; {again}"
     elif paused := framework.get("paused"):
         yield (
-            f"The job is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."
+            f"The job is held; see: {command('release', framework['number'])}" if paused == "held" else f"It {paused}."
         )
     elif is_content and waiting > 0 and submitted_kind(framework) == "batch":
         yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."

@@ -170,10 +170,10 @@ class ClusterExecutor(Executor):
         ports = _checked_ports(lane, lane_ports)
         addresses, keys = credentials(masters, key_dir, insecure, log)  # raise errors here, not in a thread
 
-        log = log or ProgramLog()
+        cluster = Connection(masters, key_dir, insecure, TIMEOUT_S)
+        log = log or ProgramLog(cluster.options())
         given = as_parsed(options)
         packages = given.pop("packages", None)  # a worker builds its environment itself
-        cluster = Connection(masters, key_dir, insecure, TIMEOUT_S)
         job = ProgramJob(cluster, CALLS, {"mem": LEAST_DEFAULT_MEM_MB} | given, log)
         (task,) = job.spec.task
         if task.workdir and (Path(given["workdir"], BEGUN).exists() or Path(given["workdir"], RESULTS).is_file()):

@@ -11,6 +11,7 @@ from mesos_actor.protocol.ids import Role, id_number
 from mesos_actor.protocol.messages.clients import Needs, QueryResult
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.suggestions import command
 
 WAITS = "waits"
 """Name of the timer and of the query to the master."""
@@ -134,7 +135,7 @@ class CallWaits:
         if result.rows:
             self._report(f"for a call with its worker, {json.loads(result.rows[0])['text']}")
         elif self.has_pools and not self.refusal:
-            self._report(f"the calls wait for a host; see: mesos-actor why {id_number(self._framework.framework_id)}")
+            self._report(f"the calls wait for a host; see: {command('why', id_number(self._framework.framework_id))}")
         elif self.refusal:
             self._report(self.refusal)
         elif self.constraints:
@@ -145,7 +146,7 @@ class CallWaits:
                 "capacity free with smaller `max_workers` or `cpus` for the outer calls"
             )
         else:
-            self._report(f"all hosts are in use; see: mesos-actor why {id_number(self._framework.framework_id)}")
+            self._report(f"all hosts are in use; see: {command('why', id_number(self._framework.framework_id))}")
 
     def _report(self, why: str) -> None:
         if why != self._told:

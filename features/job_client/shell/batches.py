@@ -25,6 +25,7 @@ from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import id_error, id_number
 from mesos_actor.protocol.passed_variables import left_at_home_note
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import tell
 
@@ -163,7 +164,7 @@ def apply_batch(cluster: Connection, source: JobFile, role: str, *, dry_run: boo
         number = id_number(earlier[-1]["framework_id"])
         tell(
             f"the batch {name} has not ended as job {number}. apply never changes a batch, but starts "
-            f"another; to end the earlier batch, use: mesos-actor cancel {number}"
+            f"another; to end the earlier batch, use: {command('cancel', number)}"
         )
 
     return start_batch(cluster, draft, dry_run=dry_run)
@@ -194,7 +195,7 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     if draft.predecessor:
         count = sum(len(group.chosen()) for group in spec.task)
         applied["lines"] = [f"running {count:,} of the instances of {spec.name} again, as job {id_number(submitted)}"]
-    applied["lines"][0] += f"; follow it with: mesos-actor logs -f {id_number(submitted)}"
+    applied["lines"][0] += f"; follow it with: {command('logs', '-f', id_number(submitted))}"
     return applied
 
 

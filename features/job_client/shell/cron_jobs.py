@@ -16,6 +16,7 @@ from mesos_actor.features.jobs.specs.front_ends import CRON
 from mesos_actor.features.jobs.summary import CRON_LABEL, has_ended
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 
@@ -70,7 +71,7 @@ def admit_rerun(cluster: Connection, run: JobRow) -> bool:
     if active and overlap == "skip":
         raise InvalidInput(
             f"the runs of {label(cron_jobs[0])} must not overlap, and job {active[-1]} is active; repeat this after: "
-            f"mesos-actor wait {active[-1]}"
+            f"{command('wait', active[-1])}"
         )
     return True
 

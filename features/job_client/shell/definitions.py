@@ -21,6 +21,7 @@ from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.features.jobs.summary import CRON_LABEL, has_ended, submitted_kind
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
 
 if TYPE_CHECKING:
@@ -57,7 +58,7 @@ def _read_batch(cluster: Connection, job: JobRow) -> bytes:
     submission, kept = jobs.read(cluster, job["framework_id"])
     script = load_origin(job, batch_spec(submission.spec)).script()
     if script == b"":
-        raise NotFound(f"the cluster has no script of {label(job)}; see: mesos-actor show {job['number']}")
+        raise NotFound(f"the cluster has no script of {label(job)}; see: {command('show', job['number'])}")
     if script:
         return script
 

@@ -6,10 +6,10 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial, wraps
 from pathlib import Path
-from typing import Any, Literal, Unpack
+from typing import Any, Literal, TypeVar, Unpack, cast
 
 from mesos_actor.features.job_client.shell.applying import apply_file, read_source
 from mesos_actor.features.job_client.shell.batches import (
@@ -38,8 +38,22 @@ from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.input_limits import take_all
 from mesos_actor.protocol.rows.jobs import Applied, JobRow
+from mesos_actor.runtime.chosen_cluster import chosen_by
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
+
+_Method = TypeVar("_Method", bound=Callable[..., Any])
+
+
+def _on_own_cluster(method: _Method) -> _Method:
+    """Make the commands that a method's notices and errors suggest reach the cluster of its object."""
+
+    @wraps(method)
+    def call(self: Jobs | Job, *arguments: Any, **keys: Any) -> Any:
+        with chosen_by(self._cluster.options()):
+            return method(self, *arguments, **keys)
+
+    return cast("_Method", call)
 
 
 class Jobs:
@@ -71,6 +85,7 @@ class Jobs:
     ) -> None:
         self._cluster = Connection(masters, key_dir, insecure, timeout_s)
 
+    @_on_own_cluster
     def submit(
         self,
         command: str | Sequence[str | Path],
@@ -118,6 +133,7 @@ class Jobs:
         with errors_by_option():
             return _job_of(self._cluster, start_batch(self._cluster, draft, _variable_names(pass_env)))
 
+    @_on_own_cluster
     def apply(
         self,
         definition: str | Path | Mapping[str, object],
@@ -210,6 +226,7 @@ class Job:
         """Return how the job stands now: its state, its failures by cause, and what its tasks have used."""
         return self._cluster.call(partial(read_report, job=self._read_row()))
 
+    @_on_own_cluster
     def wait(self, timeout_s: float | None = None, *, output_dir: str | Path | None = None) -> JobReport:
         """Wait until the job and its reruns have ended, and fetch the files of `stdout`, `stderr` and `output_files`.
 
@@ -236,6 +253,7 @@ class Job:
             raise MesosActorError(f"{self.name} ({self.number}) has finished, but lacks output files; see the warnings")
         return report
 
+    @_on_own_cluster
     def cancel(self) -> None:
         """End the job and its reruns for good, and wait up to 30 seconds for their tasks to stop.
 
@@ -247,6 +265,7 @@ class Job:
             cancel_job(self._cluster, attempt)
         await_cancelled(self._cluster, attempts)
 
+    @_on_own_cluster
     def rerun(
         self, indexes: str | Iterable[int | str] | None = None, *, pass_env: Iterable[str] = (), **changes: Any
     ) -> Job:

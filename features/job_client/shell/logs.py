@@ -24,6 +24,7 @@ from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
 from mesos_actor.protocol.messages.containers import STREAMS
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.resources.text import printable_text
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 from mesos_actor.runtime.agent_client import SandboxClient, not_started_text, read_task
 from mesos_actor.runtime.client import Client
@@ -111,12 +112,11 @@ class LogReader:
         has the instance's own name, and later ones have a further number.
         """
         target = self._target
-        is_one_task = target.part != instance_of(target.part)
         later = [task["task_id"] for task in latest if task["task_id"] != instance_of(task["task_id"])]
-        if later and kind_of(target.job) == "batch" and not is_one_task:
+        if later and kind_of(target.job) == "batch" and not target.names_attempt():
             tell(
                 f"{instance_of(later[0])} has had earlier attempts, whose output is not shown; "
-                f"for their ids, see: mesos-actor tasks --all {target.job['number']}"
+                f"for their ids, see: {command('tasks', '--all', target.job['number'])}"
             )
 
     async def read_once(self, tail: int | None) -> None:
@@ -144,7 +144,6 @@ class LogReader:
         target = self._target
         job = self._target.job
         tasks = await tasks_of(client, target)
-        is_one_task = target.part != instance_of(target.part)
         instances = max(len({instance_of(task["task_id"]) for task in tasks}), job.get("progress", {}).get("wanted", 2))
         self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
         wanted = tasks if self._only_failed else latest_attempts(tasks)
@@ -170,7 +169,7 @@ class LogReader:
             is_over = bool(target.part and tasks) and all(task["state"] in TERMINAL for task in tasks)
             if is_over and tasks[-1]["framework_id"] != job["framework_id"]:  # the rerun may have yet to start it
                 is_over = tasks[-1]["state"] == TaskState.FINISHED
-            if is_last or (is_over and (is_one_task or kind_of(job) != "service")):
+            if is_last or (is_over and (target.names_attempt() or kind_of(job) != "service")):
                 await asyncio.gather(*following)
                 if self._unread and not has_ended(job):  # the job was running when we began
                     await self._catch_up(tasks)

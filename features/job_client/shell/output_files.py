@@ -67,6 +67,7 @@ from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound,
 from mesos_actor.protocol.ids import id_number, is_sidecar
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.messages.values import DirectOutput
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.runtime.agent_client import ResultLost, SandboxClient
 from mesos_actor.runtime.client import Client
@@ -118,7 +119,7 @@ def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submis
             file.seek(0)
             file.write(framework_id.encode() + items_line)
 
-    fetched_by = f"are fetched by: mesos-actor wait {id_number(framework_id)}"
+    fetched_by = f"are fetched by: {command('wait', id_number(framework_id))}"
     if plan.fetched:
         tell(f"output files {fetched_by}")
     else:
@@ -460,7 +461,7 @@ class _BatchFetcher:
 
     def _tell_of_missing(self) -> None:
         for directory in sorted(self._undelivered):
-            elsewhere = f"mesos-actor wait --output-dir DIR {self._number}"
+            elsewhere = command("wait", "--output-dir", "DIR", self._number)
             cause = "`wait` puts them there only once, and only for the user and machine that submitted the job"
             tell(f"output files are not in {directory}: {cause}; for a copy: {elsewhere}")
         if not self._problems:

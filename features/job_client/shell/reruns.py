@@ -55,6 +55,7 @@ from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.passed_variables import SHELL_LABEL, missing_options
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
@@ -164,8 +165,8 @@ def _own_attempts(cluster: Connection, chain: Sequence[_Earlier]) -> list[_Earli
         number = newest["number"]
         raise InvalidInput(
             f"{newest['principal']} has written that job, and it would run with your rights; ask {newest['principal']} "
-            f"to rerun it. To run it as your own, save `mesos-actor show --definition {number}` as FILE, read every "
-            f"line, and use: mesos-actor submit --again {number} FILE"
+            f"to rerun it. To run it as your own, save `{command('show', '--definition', number)}` as FILE, read every "
+            f"line, and use: {command('submit', '--again', number, 'FILE')}"
         )
 
     # `submit` stores only the names of what it has sent. A path would make this client send a local file unasked.

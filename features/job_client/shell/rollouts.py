@@ -13,6 +13,7 @@ from mesos_actor.protocol import instructions
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.suggestions import command, service_word, task_words
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity, tell
 
@@ -50,7 +51,7 @@ def instruct_service(cluster: Connection, framework: JobRow, wanted: instruction
     if framework["state"] != "active" and "job" not in framework:
         raise MesosActorError(
             f"the scheduler of service {framework['name']} is {framework['state']}, and the cluster has no definition "
-            f"of it. If the service is newer than a restored backup, run `mesos-actor cancel {framework['number']}` "
+            f"of it. If the service is newer than a restored backup, run `{command('cancel', framework['number'])}` "
             "and apply it again; its volumes stay. If a program of yours runs the service, start that program"
         )
     return jobs.instruct(cluster, framework["framework_id"], wanted)
@@ -68,14 +69,18 @@ def rollback_text(row: Mapping[str, Any]) -> str:
     )
 
 
+def _service_command(row: Mapping[str, Any], verb: str) -> str:
+    return command("service", verb, id_number(row["framework_id"]))
+
+
 def _awaited_request(row: Mapping[str, Any]) -> str:
     """What an operator must do for the update to go on; empty if nothing."""
     update = row.get("update") or {}
     name = row["name"]
     if 0 < update.get("canaries", 0) <= update.get("healthy_updated", 0):
-        return f"{name}: its canaries are healthy; go on with: mesos-actor service promote {name}"
+        return f"{name}: its canaries are healthy; go on with: {_service_command(row, 'promote')}"
     return (
-        f"{name}: the update is paused; go on with: mesos-actor service resume {name}" if update.get("paused") else ""
+        f"{name}: the update is paused; go on with: {_service_command(row, 'resume')}" if update.get("paused") else ""
     )
 
 
@@ -86,7 +91,7 @@ def why_blocked(row: Mapping[str, Any]) -> str:
     update = row.get("update") or {}
     version = f"{row['name']}: version {row.get('version')}"
     if update.get("stopped"):
-        back = f", or go back with: mesos-actor service rollback {row['name']}" if update["can_go_back"] else ""
+        back = f", or go back with: {_service_command(row, 'rollback')}" if update["can_go_back"] else ""
         return (
             f"{version} did not come up, and the update has stopped: {update['stopped']}. {row['running']} "
             f"instances run; correct the service's file and apply it{back}"
@@ -100,13 +105,13 @@ def why_blocked(row: Mapping[str, Any]) -> str:
     if update.get("waiting"):
         return (
             f"{version} waits for a host that can take one more instance; "
-            f"see: mesos-actor why {id_number(row['framework_id'])}. "
+            f"see: {command('why', id_number(row['framework_id']))}. "
             "Where there is no free capacity beside the running instances, set update.order to 'stop-first'"
         )
     if bound := next((instance for instance in row["copies"] if instance.get("waits_for")), None):
         return f"{row['name']}: instance {bound['index']} waits: {bound['waits_for']}; see: mesos-actor volume list"
     if missing := update.get("missing"):
-        why = f"mesos-actor why {id_number(row['framework_id'])}"
+        why = command("why", id_number(row["framework_id"]))
         return (
             f"{row['name']}: {missing} of {row['instances']} instances wait for a host that can take them; see: {why}"
         )
@@ -119,15 +124,15 @@ def why_blocked(row: Mapping[str, Any]) -> str:
 def _failing(row: Mapping[str, Any], instance: Mapping[str, Any]) -> str:
     name = row["name"]
     if refusal := row.get("refusal"):
-        return f"{name}: instance {instance['index']} cannot start: {refusal}. Then: mesos-actor service retry {name}"
+        return f"{name}: instance {instance['index']} cannot start: {refusal}. Then: {_service_command(row, 'retry')}"
     see = (
-        f"mesos-actor logs {instance['failed_task_id']}"
+        command("logs", *task_words(row["framework_id"], instance["failed_task_id"]))
         if instance.get("failed_task_id")
-        else f"mesos-actor show {name}"
+        else command("show", id_number(row["framework_id"]))
     )
     return (
         f"{name}: instance {instance['index']} has ended {instance['failures']} times in a row; see: {see}. "
-        f"The next attempt comes after a while, or at once with: mesos-actor service retry {name}"
+        f"The next attempt comes after a while, or at once with: {_service_command(row, 'retry')}"
     )
 
 
@@ -135,7 +140,8 @@ def tell_if_scaled_to_zero(name: str, shown: Mapping[str, Any]) -> None:
     """Tell the user if the service will start no instance until somebody scales it."""
     spec = shown.get("spec", {})
     if shown.get("instances") == 0 and not spec.get("every_host") and "scale" not in spec:
-        tell(f"{name} is scaled to 0, so no instance starts; use: mesos-actor service scale {name} N")
+        scale = command("service", "scale", service_word(name, spec.get("role", "")), "N")
+        tell(f"{name} is scaled to 0, so no instance starts; use: {scale}")
 
 
 def _fail_if_given_up(name: str, row: Mapping[str, Any], problem: str) -> None:

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.master_parts.problems.problem import command
 from mesos_actor.features.job_client.shell.access_warnings import (
     find_losses,
     find_orphans,
@@ -23,6 +22,7 @@ from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ApplyT
 from mesos_actor.protocol.new_teams import TEAM_NAME, new_team, own_team, taken_names
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.rows.jobs import Applied
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX, account_id
 from mesos_actor.protocol.validation.access import changed_table, digest_of, quota_changes
 from mesos_actor.protocol.validation.quotas import INVALID
@@ -192,6 +192,6 @@ def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: b
     if after.table.enforced and not before.table.enforced:
         tell("from now on, whoever is not in the file can start nothing")
     for name in sorted(people_in(after.table) - people_in(before.table) - key_holders):
-        tell(f"{name} has no key yet: mesos-actor invite user {name}")
+        tell(f"{name} has no key yet: {command('invite', 'user', name)}")
     for name in sorted((people_in(before.table) - people_in(after.table)) & revocable):
-        tell(f"{name} still has a key; revoke it: mesos-actor team remove {name}")
+        tell(f"{name} still has a key; revoke it: {command('team', 'remove', name)}")

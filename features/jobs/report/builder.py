@@ -35,6 +35,7 @@ from mesos_actor.features.jobs.report.record import FailureGroup, JobReport, Nam
 from mesos_actor.features.jobs.report.sums import MAX_USES, Ending, TaskSums, is_failure
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, COMMIT_LABEL, has_ended, kind_of, outcome_text, state_of
 from mesos_actor.protocol.passed_variables import left_at_home_note
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL
 
 if TYPE_CHECKING:
@@ -245,7 +246,7 @@ class ReportBuilder:
             yield f"Only the use of the {MAX_USES} groups with the largest memory is shown."
 
     def _failure_notes(self, failures: Sequence[FailureGroup]) -> Iterator[str]:
-        logs = f"mesos-actor logs --failed --tail 5 {self._job['number']}"
+        logs = command("logs", "--failed", "--tail", "5", self._job["number"])
         others = self._sources.sums.totals.failed - len(self._failed)
         if others > 0:
             yield f"Earlier failed attempts, which are not listed: {others:,}; see: {logs}"

@@ -14,6 +14,7 @@ from mesos_actor.features.jobs.summary import JOINED_LABEL, instance_of
 from mesos_actor.protocol.durations import exact_text
 from mesos_actor.protocol.passed_variables import missing_options
 from mesos_actor.protocol.resources.text import amount_text
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.variables import unescaped
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ class NewLimits(NamedTuple):
 
 def rerun_command(job: JobRow) -> str:
     """Return the command that runs the rest of a batch, with the options for the variables that it was passed."""
-    return " ".join([f"mesos-actor submit --again {job['number']}", *missing_options(job["labels"], ())])
+    return " ".join([command("submit", "--again", job["number"]), *missing_options(job["labels"], ())])
 
 
 class Origin:

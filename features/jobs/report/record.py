@@ -10,6 +10,7 @@ from mesos_actor.actors.master_parts.problems.problem import counted
 from mesos_actor.features.jobs.summary import short_commit
 from mesos_actor.protocol.durations import brief_text, exact_text
 from mesos_actor.protocol.resources.text import printable_text, size_text
+from mesos_actor.protocol.suggestions import command
 
 MAX_COMMAND_CHARS = 2_000
 """The longest rerun command in the text of a report. A longer command is only in the JSON."""
@@ -162,10 +163,12 @@ class JobReport(Struct, frozen=True, kw_only=True):
                 lines += ["", *paragraph]
         return list(map(printable_text, lines))
 
-    def _command_line(self, command: str, key: str) -> str:
-        if len(command) <= MAX_COMMAND_CHARS and command.isprintable():
-            return f"$ {command}"
-        return f"the command for a rerun is printed by: mesos-actor show {self.number} --json | jq -r '.report.{key}'"
+    def _command_line(self, line: str, key: str) -> str:
+        if len(line) <= MAX_COMMAND_CHARS and line.isprintable():
+            return f"$ {line}"
+        return (
+            f"the command for a rerun is printed by: {command('show', self.number, '--json')} | jq -r '.report.{key}'"
+        )
 
     def __str__(self) -> str:
         heading = [[name, printable_text(text)] for name, text in self.heading().items() if text]

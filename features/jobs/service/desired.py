@@ -28,6 +28,7 @@ from mesos_actor.features.jobs.specs.services import STOP_FIRST, ServiceSpec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.suggestions import command, service_word
 from mesos_actor.protocol.task_state import TaskState
 
 MAX_REVISIONS = 10
@@ -216,7 +217,8 @@ class DesiredService(ServiceInstances):
         if to in self.history:
             target = Version(to, self.history[to].spec)
         elif to is not None and (target is None or target.number != to):
-            raise InvalidInput(f"{name} keeps no version {to}; see: mesos-actor service history {name}")
+            history = command("service", "history", service_word(name, self.spec.role))
+            raise InvalidInput(f"{name} keeps no version {to}; see: {history}")
 
         if target is None:
             raise InvalidInput(
@@ -331,12 +333,12 @@ class DesiredService(ServiceInstances):
         instance = next(
             (instance for instance in self.slots() if name in (instance.task_id, f"{spec.name}.{instance.index}")), None
         )
+        service = service_word(spec.name, spec.role)
         if instance is None or not name:
-            raise InvalidInput(f"{spec.name} has no instance {name!r}; see: mesos-actor show {spec.name}")
+            raise InvalidInput(f"{spec.name} has no instance {name!r}; see: {command('show', service)}")
         if spec.scale is not None and spec.instances <= spec.scale.min:
-            raise InvalidInput(
-                f"{spec.name} is at its scale.min; to replace the instance, use: mesos-actor kill {name}"
-            )
+            kill = command("kill", name, "--job", service)
+            raise InvalidInput(f"{spec.name} is at its scale.min; to replace the instance, use: {kill}")
 
         highest = max(self.members)
         if (spec.volumes or spec.scale_down != SPREAD) and instance.index != highest:

@@ -54,6 +54,7 @@ from mesos_actor.protocol.messages.scheduler import (
     OperationResult,
 )
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
+from mesos_actor.protocol.suggestions import command, service_word
 from mesos_actor.protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from mesos_actor.protocol.validation.workdirs import workdir_labels
 
@@ -384,8 +385,9 @@ class Service(BuiltInFramework):
         lost = self.volumes.lost()
         if not lost:
             return self.mount_problem()
+        retry = command("service", "retry", service_word(self.name, self.spec.role))
         return (
-            f"its volume {lost[0]} was lost. Restore the volume, and then run: mesos-actor service retry {self.name}. "
+            f"its volume {lost[0]} was lost. Restore the volume, and then run: {retry}. "
             "To start without the data, add --empty"
         )
 

@@ -38,6 +38,7 @@ from mesos_actor.protocol.ids import AgentId, TaskId, is_sidecar
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
 from mesos_actor.protocol.messages.scheduler import VoluntaryStop, shortage_text
 from mesos_actor.protocol.messages.values import Offer, Status, Task
+from mesos_actor.protocol.suggestions import command, service_word
 from mesos_actor.protocol.task_state import Source, TaskState, is_terminal
 
 FETCH_STEP_US = 10_000_000
@@ -51,9 +52,7 @@ election.
 NOTHING_STOPPED = "no copy could be stopped"
 """The reason of an update that could stop no instance. It is stored and compared later, so the text must not change."""
 """Begins the cause of a rollout that was held back until its deadline."""
-CUT_OFF = (
-    "its host is cut off, and with at_most_one no replacement starts. If that host is surely off: mesos-actor gone {}"
-)
+CUT_OFF = "its host is cut off, and with at_most_one no replacement starts. If that host is surely off"
 """The explanation of why an instance with `at_most_one` is not replaced while its host is cut off."""
 
 
@@ -115,7 +114,7 @@ class ServiceState(DesiredService):
         if healthy < self._canaries:
             raise InvalidInput(
                 f"{healthy} of {self._canaries} canaries of {name} are healthy; wait for them, or go back with: "
-                f"mesos-actor service rollback {name}"
+                f"{command('service', 'rollback', service_word(name, self.spec.role))}"
             )
         self.trial.needs_promotion = self.trial.is_paused = False
         self._persist_trial()
@@ -636,7 +635,7 @@ class ServiceState(DesiredService):
         task_id, part = part_of(status.task_id)
         # The instance keeps its slot, and serves nobody. That of an `every_host` service moves to no other host anyway.
         if self.spec.at_most_one and not self.spec.every_host and status.state is TaskState.UNREACHABLE:
-            text = CUT_OFF.format(status.agent_id)
+            text = f"{CUT_OFF}: {command('gone', status.agent_id)}"
             status = replace(status, state=TaskState.RUNNING, healthy=False, source=Source.AGENT, message=text)
 
         has_ended = part == MAIN and is_over(status)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from mesos_actor.features.job_extensions import load_origin
 from mesos_actor.features.jobs.report.builder import ReportBuilder, Sources
@@ -33,6 +34,7 @@ from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound,
 from mesos_actor.protocol.messages.history import QueryHistory
 from mesos_actor.protocol.messages.values import DirectOutput
 from mesos_actor.runtime.agent_client import SandboxClient
+from mesos_actor.runtime.chosen_cluster import on_cluster, variables_text
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.direct_output import OutputElsewhere, read_direct
 
@@ -79,7 +81,18 @@ async def read_report(client: Client, job: JobRow, rights: ReadRights = OWN_RIGH
         sources = sources._replace(gaps=[*sources.gaps, gap])
 
     builder = ReportBuilder(sources)
-    return builder.build(await _read_samples(client, sources, builder.wanted_samples(), rights))
+    report = builder.build(await _read_samples(client, sources, builder.wanted_samples(), rights))
+
+    # A report is also read as data, in Python and in JSON, so its commands cannot wait until they are printed.
+    failures = [replace(group, rerun=_rerun_on_cluster(group.rerun)) for group in report.failures]
+    notes = list(map(on_cluster, report.notes))
+    return replace(report, failures=failures, rerun=_rerun_on_cluster(report.rerun), notes=notes)
+
+
+def _rerun_on_cluster(line: str) -> str:
+    """What follows `sbatch` is left alone, because it may quote the user's own commands."""
+    before, sbatch, rest = line.partition(" sbatch ")
+    return on_cluster(before) + (sbatch and f" {variables_text()}sbatch {rest}")
 
 
 async def read_batch_logs(client: Client, attempts: Sequence[JobRow]) -> list[BatchLog]:

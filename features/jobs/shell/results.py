@@ -11,6 +11,7 @@ from mesos_actor.features.jobs.shell.report import LAG_PAUSES_S, read_batch_logs
 from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, instance_of, kind_of, state_of
 from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
@@ -63,9 +64,9 @@ async def find_result_tasks(client: Client, target: JobTarget) -> ResultTasks:
     is_single = sum(group.instances for group in logs[0].spec.task) == 1
     gap = ""
     if missing:
-        gap = f"there is no task of {named(missing, MAX_NAMED)}; see: mesos-actor show {job['number']}"
+        gap = f"there is no task of {named(missing, MAX_NAMED)}; see: {command('show', job['number'])}"
     elif unfinished and not is_single:  # among many folders, a half-written file would pass for a result
-        gap = f"these have not finished: {named(unfinished, MAX_NAMED)}; see: mesos-actor show {job['number']}"
+        gap = f"these have not finished: {named(unfinished, MAX_NAMED)}; see: {command('show', job['number'])}"
     elif AGAIN_LABEL in attempts[0]["labels"]:
         gap = f"job {attempts[0]['number']} reruns a forgotten job or another user's"
     return ResultTasks(tasks, is_single, gap)

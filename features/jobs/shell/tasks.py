@@ -10,6 +10,7 @@ from mesos_actor.features.jobs.summary import instance_of, kind_of, state_of
 from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, is_sidecar
 from mesos_actor.protocol.messages.history import REQUEUED
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 
@@ -28,6 +29,10 @@ class JobTarget(NamedTuple):
     job: JobRow
     part: str = ""
 
+    def names_attempt(self) -> bool:
+        """Whether one attempt of an instance is meant, such as `web.0.3`."""
+        return self.part != instance_of(self.part)
+
     def has(self, task: TaskRow) -> bool:
         """Whether one of the job's tasks is meant."""
         return self.part in ("", task["task_id"], instance_of(task["task_id"]), f"{task['task_id']}.0")
@@ -39,8 +44,12 @@ async def tasks_of(client: Client, target: JobTarget, most: int | None = 0) -> l
 
     The `most` newest rows of the history (0: all; None: none) add tasks that the leader has forgotten, and fields.
     """
+    run = await latest_run(client, target.job)
+    if target.names_attempt() and (own := await tasks_of_attempt(client, JobTarget(run, target.part), most)):
+        return own  # and not its namesake in a rerun
+
     tasks = []
-    for job in await attempts_of(client, await latest_run(client, target.job)):
+    for job in await attempts_of(client, run):
         tasks += await tasks_of_attempt(client, JobTarget(job, target.part), most)
     return tasks
 
@@ -155,6 +164,6 @@ async def chosen_tasks(client: Client, target: JobTarget, must_run: bool = False
             f"task {tasks[-1]['task_id']!r} is {tasks[-1]['state'].lower()}; this command needs a running task"
         )
     if target.part:
-        raise NotFound(f"{label(job)} has started no task {target.part!r}; see: mesos-actor tasks {job['number']}")
+        raise NotFound(f"{label(job)} has started no task {target.part!r}; see: {command('tasks', job['number'])}")
     none = "no running task" if must_run else "started no task"
-    raise NotFound(f"{label(job)} is {state_of(job)} and has {none}; see: mesos-actor why {job['number']}")
+    raise NotFound(f"{label(job)} is {state_of(job)} and has {none}; see: {command('why', job['number'])}")

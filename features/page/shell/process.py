@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import json
 import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -16,6 +17,7 @@ from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.known_masters import KnownMasters
 from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.runtime.chosen_cluster import variables_text
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.runtime.supervisor import Supervisor
@@ -57,7 +59,8 @@ async def serve(
     def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters)
 
-    actor = PageServer(masters, page_files(), read_only)
+    chosen = {"chosen_cluster.js": f"export const VARIABLES = {json.dumps(variables_text())};\n".encode()}
+    actor = PageServer(masters, page_files() | chosen, read_only)
     server = HttpServer(LOOPBACK, port, authenticate)
     runtime = Runtime(transport=transport, log=Log(level="warning"), supervisor=Supervisor(intensity=0))
     runtime.add_port(master_list.MAILBOX, master_list.ListFollower(masters))

@@ -23,6 +23,7 @@ from mesos_actor.features.slurm.request import Request
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 
@@ -195,7 +196,7 @@ async def read_jobs(
 
     for job in jobs:
         if job.lacks_log:
-            warning = f"job {job.number} is too large to tell its states; see: mesos-actor tasks {job.number}"
+            warning = f"job {job.number} is too large to tell its states; see: {command('tasks', job.number)}"
             print(f"warning: {warning}", file=sys.stderr)
     return jobs
 

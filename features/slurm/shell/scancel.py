@@ -25,6 +25,7 @@ from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound,
 from mesos_actor.protocol.messages.exec_sessions import ReadExec, StartExec
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import CANCELLED
 from mesos_actor.runtime.agent_client import agent_of, result_of
 from mesos_actor.runtime.client import Client, new_id
@@ -126,7 +127,7 @@ async def _report_other_jobs(client: Client, ids: Sequence[JobId], jobs: Sequenc
     for number in dict.fromkeys(numbers):
         rows = await client.query("frameworks", {"number": str(number)})
         if not all(map(has_ended, rows)):
-            advice = f"it is no job of sbatch, srun or salloc; use: mesos-actor cancel {number}"
+            advice = f"it is no job of sbatch, srun or salloc; use: {command('cancel', number)}"
             print(f"scancel: error: Kill job error on job id {number}: {advice}", file=sys.stderr)
             has_found = True
     return has_found

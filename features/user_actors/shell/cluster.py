@@ -44,7 +44,7 @@ from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.config_values import name_of
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.credentials import Masters, credentials
-from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.logs import Log, ProgramLog
 from mesos_actor.runtime.session import client_session
 from mesos_actor.transport.routing.routes import Routes, relay_pass
 
@@ -99,7 +99,7 @@ class Cluster(ThreadedCluster):
         given: dict[str, Any] = DEFAULTS | as_parsed(options)
         role = given.get("role", "*")
         self._namespace = NamespaceSpec(checked_name("namespace", namespace), role)
-        super().__init__(timeout_s, log, role)
+        super().__init__(timeout_s, log or ProgramLog(Connection(masters, key_dir, insecure).options()), role)
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
         named = ",".join(map(name_of, self._masters))
         self._connection = Connection(named, key_dir, insecure, timeout_s)

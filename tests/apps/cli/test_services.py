@@ -94,7 +94,7 @@ def test_what_holds_an_update_up_is_said_with_the_way_out() -> None:
     stopped = why_blocked(updating(stopped="web.0.2: exit status 1"))
     assert "web: version 4 did not come up" in stopped
     assert "web.0.2: exit status 1" in stopped
-    assert "service rollback web" in stopped
+    assert "service rollback 0" in stopped
     assert "rollback" not in why_blocked(updating(stopped="it FAILED", can_go_back=False))
 
 
@@ -105,8 +105,8 @@ def test_an_instance_that_is_not_there_is_explained() -> None:
     assert "web: 2 of 3 instances wait for a host" in why_blocked(updating(behind=0, missing=2))
     assert "mesos-actor why 0" in why_blocked(updating(behind=0, missing=2))
     told = why_blocked(updating(behind=0) | {"copies": [again, failed]})
-    assert told.startswith("web: instance 1 has ended 7 times in a row; see: mesos-actor logs web.1.7.")
-    assert "service retry web" in told
+    assert told.startswith("web: instance 1 has ended 7 times in a row; see: mesos-actor logs web.1.7 --job 0.")
+    assert "service retry 0" in told
     assert why_blocked(updating(behind=0) | {"copies": [again]}) == ""
     assert why_blocked(row(state="disconnected", away="take it up")) == "take it up"
 

@@ -60,7 +60,7 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
         (("wait", "999"), 1, "there is no job '999'"),
         (("cancel", ""), 1, "there is no job or task ''"),
         (("files", "cat", "counted", "n"), 2, "say which: t.0, t.1"),
-        (("kill", "counted"), 2, "mesos-actor cancel counted"),
+        (("kill", "counted"), 2, "mesos-actor cancel 0"),
         (("signal", "counted", "HUP"), 1, "is finished and has no running task"),
     ):
         ended = bare.cli(*words)

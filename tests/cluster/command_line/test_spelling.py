@@ -85,6 +85,7 @@ def test_files_name_other_jobs_by_their_numbers(cluster: Cluster) -> None:
 
 def test_an_instance_is_never_taken_for_that_of_a_job_with_the_same_name(cluster: Cluster) -> None:
     words = ("submit", "--name", "sweep", *SMALL, "--instances", "2")
+    cluster.ok("access", "set", "bob", "--users", ":agent", "--rights", "all")
     assert cluster.cli(*words, "--", "sleep", "600", env=invite(cluster, "bob")).out == "0\n"
     cluster.until_task("sweep.1", "RUNNING")
 

@@ -92,8 +92,8 @@ class Plot(abc.ABC):
         """Run each command that was suggested. A rerun is only tried here, and made by the repair `suggested`."""
         while self.terminal.suggestions:
             line = self.terminal.suggestions.pop(0)
-            if line == f"mesos-actor cron trigger {self.terminal.variables['name']}":
-                continue  # the story has begun with this very line, and a second run would take the name
+            if line.startswith("mesos-actor cron trigger "):
+                continue  # the story has begun with this command, and a second run would take the name
             if line not in self.office.followed:
                 self.office.followed.add(line)
                 trial = line.replace(" --again ", " --dry-run --again ").replace("sbatch ", "sbatch --test-only ")

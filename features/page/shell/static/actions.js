@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { model } from "./model.js";
-import { command, commandLine, jobNumber, plural, sign } from "./parts.js";
+import { command, commandLine, jobNumber, plural, sign, taskWords } from "./parts.js";
 import { problems } from "./sections.js";
 import { act } from "./stream.js";
 
@@ -14,11 +14,11 @@ const REASON = ["reason", "Reason, shown to others", "text", ""];
 // An action has a `label`, a `question`, its `effect`, the request's `body`, and the `words` of the same command.
 
 function ofService({ id, name, progress: p }) {
-  const one = (verb, label, question, effect, more) => ({ label, question, effect, body: { do: verb, id }, words: () => ["service", verb, name], ...more });
+  const one = (verb, label, question, effect, more) => ({ label, question, effect, body: { do: verb, id }, words: () => ["service", verb, jobNumber(id)], ...more });
   return [
     !p.scaling && one("scale", "Scale", `Scale ${name}?`, `It wants ${plural(p.wanted, "instance", "instances")} now. Surplus instances are stopped; the others keep running.`, {
       fields: [["instances", "Instances", "number", p.wanted]],
-      words: ({ instances }) => ["service", "scale", name, `${instances}`],
+      words: ({ instances }) => ["service", "scale", jobNumber(id), `${instances}`],
     }),
     one("restart", "Restart", `Restart ${name}?`, "Every instance is replaced by a new one of the same version, as in an update."),
     p.faults.some((fault) => !["unplaced", "crashing"].includes(fault.kind)) && one("retry", "Retry now", `Retry ${name} now?`, "Instances that wait after failures, or were given up, start at once. A stopped update continues."),
@@ -30,7 +30,7 @@ function ofService({ id, name, progress: p }) {
 }
 
 function ofCronJob({ id, name, progress: p }) {
-  const one = (verb, label, question, effect) => ({ label, question, effect, body: { do: verb, id }, words: () => ["cron", verb, name] });
+  const one = (verb, label, question, effect) => ({ label, question, effect, body: { do: verb, id }, words: () => ["cron", verb, jobNumber(id)] });
   return [
     one("trigger", "Run now", `Run ${name} now?`, "This adds one run, and does not change the schedule."),
     p.next_run_us
@@ -48,7 +48,7 @@ function ofFramework(f) {
 }
 
 function ofTask({ task_id: task, framework_id: id, framework, kind }) {
-  const one = (verb, label, effect, ...options) => ({ label, question: `${label}: ${task}?`, effect, body: { do: verb, id, task }, words: () => ["kill", task, "--job", jobNumber(id), ...options] });
+  const one = (verb, label, effect, ...options) => ({ label, question: `${label}: ${task}?`, effect, body: { do: verb, id, task }, words: () => ["kill", ...taskWords(task, id), ...options] });
   const next = { service: "starts a new instance", batch: "runs it again" }[kind] ?? "is told, and may start another";
   return [
     one("kill", "Kill", `The task gets TERM, and KILL after its grace period. Then ${framework} ${next}.`),

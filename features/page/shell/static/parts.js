@@ -2,6 +2,7 @@
 
 import { html, nothing, svg } from "./vendor/lit-html/lit-html.js";
 import { repeat } from "./vendor/lit-html/directives/repeat.js";
+import { VARIABLES } from "./chosen_cluster.js";
 import { colourOf, nowUs } from "./model.js";
 
 /** The address of a page. Names may hold any character. */
@@ -120,7 +121,11 @@ async function copy({ currentTarget: button }) {
   }
   setTimeout(() => (button.textContent = "copy"), 1500);
 }
-export const command = (text) =>
+/** The words for this very task: the id of a first attempt, `train.3`, would mean the instance's latest attempt. */
+export const taskWords = (task, id) => [task.replace(/^((?:(?!\.\d+\.\d).)+\.\d+)(:[\w-]+)?$/, "$1.0$2"), "--job", jobNumber(id)];
+
+export const command = (text) => shownCommand(text?.startsWith("mesos-actor ") ? VARIABLES + text : text);
+const shownCommand = (text) =>
   text ? html`<span class="command"><code>${text}</code><button type="button" @click=${copy} aria-label="Copy the command ${text}">copy</button></span>` : nothing;
 
 export const fact = (name, value) => (value === "" || value === undefined || value === null || value === false ? nothing : html`<dt>${name}</dt><dd>${value}</dd>`);

@@ -5,7 +5,7 @@ import { taskActions } from "./actions.js";
 import { curves } from "./curves.js";
 import { byName, model, nowUs } from "./model.js";
 import { output } from "./output.js";
-import { amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, jobNumber, number, page, parseFilter, roleName, since, stateChips, stateWord, table, to } from "./parts.js";
+import { amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, number, page, parseFilter, roleName, since, stateChips, stateWord, table, to, taskWords } from "./parts.js";
 import { download, measured, read, readPages, rowsOf } from "./reads.js";
 import { isLive, olderRows, taskList } from "./sections.js";
 
@@ -104,7 +104,7 @@ function ownCurves(ui, task) {
 
 export function task(ui) {
   const t = model.view.task;
-  const logs = (...options) => command(commandLine("logs", ...options, ui.path[2] ?? "", "--job", jobNumber(ui.path[1])));
+  const logs = (...options) => command(commandLine("logs", ...options, ...taskWords(ui.path[2] ?? "", ui.path[1])));
   if (!t) return page("", ui.path[2] ?? "Task", model.view.obstacle || "The cluster does not know this task, or you may not see it.", html`<div class="hint">${logs()}</div>`);
   const isFinal = ([row]) => row && (isLive(t) || row.ended_us);
   const launches = t.may_read && read(ui, { what: "launch", id: t.framework_id, task: t.task_id, state: t.state }, isFinal);

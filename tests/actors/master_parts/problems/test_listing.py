@@ -45,7 +45,7 @@ def test_instances_without_free_capacity_are_a_problem_until_there_is_free_capac
     (problem,) = rows(sim, "status")[0]["problems"]
     assert titles(sim) == [("critical", "service-unplaced", "web has 1 of 2 instances ready")]
     assert problem["text"].startswith("No host takes 1 instance of cpus:3")
-    assert "  $ mesos-actor why web" in problem_lines(rows(sim, "status")[0])
+    assert "  $ mesos-actor why 0" in problem_lines(rows(sim, "status")[0])
     sim.add_agent()
     sim.run(8)
     assert titles(sim) == []
@@ -65,7 +65,7 @@ def test_a_crash_loop_names_the_exit_status_and_an_undone_update_is_not_to_be_un
     assert loop["count"] == 2
     assert "status 3" in loop["text"] and loop["command"].startswith("mesos-actor logs --stderr loop.0.")
     assert update["severity"] == "warning"
-    assert update["command"] == "mesos-actor service history web"
+    assert update["command"] == "mesos-actor service history 1"
 
     instruct(sim, web, "apply", spec=WEB)  # as the remedy says
     sim.run(5)

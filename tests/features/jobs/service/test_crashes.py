@@ -32,7 +32,7 @@ def test_the_third_crash_is_a_problem_across_leaders_until_the_service_is_correc
     sim.run(100)
     assert standing(sim, job) == (3, ["service-crashing"])
     (problem,) = rows(sim, "problems")
-    assert problem["command"] == f"mesos-actor logs --stderr {sim.ledger()[2].task_id}"
+    assert problem["command"] == f"mesos-actor logs --stderr {sim.ledger()[2].task_id} --job 0"
     assert "3 times in the last day" in problem["text"] and "status 1" in problem["text"]
 
     instruct(sim, job, "apply", spec=SOUND)

@@ -140,9 +140,9 @@ class KeptFiles(TypedDict):
     """The retention state of the sandboxes of the ended tasks that `show` has checked."""
 
     kept_until_us: NotRequired[int]
-    """Until when the hosts keep the sandboxes that are not `unfetched`, unless a disk fills or a host leaves."""
+    """Until when the hosts keep all sandboxes that they still have, unless a disk fills or a host leaves."""
     unfetched: NotRequired[int]
-    """The tasks whose hosts keep their sandboxes until their output files are fetched."""
+    """The tasks whose hosts keep their sandboxes beyond that, until their output files are fetched."""
     removed: dict[str, str]
     """For each task whose sandbox is gone: when and why."""
     on_former_hosts: int

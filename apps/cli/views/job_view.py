@@ -345,7 +345,8 @@ def _file_fields(files: KeptFiles) -> dict[str, str]:
 
     fields = {}
     if "kept_until_us" in files:
-        fields["files"] = f"kept until {utc_text(files['kept_until_us'] / 1e6)}, unless a disk fills or a host leaves"
+        kept = "kept at least" if "unfetched" in files else "kept"
+        fields["files"] = f"{kept} until {utc_text(files['kept_until_us'] / 1e6)}, unless a disk fills or a host leaves"
     if "unfetched" in files:
         fields["not fetched"] = f"the files of {files['unfetched']:,} of the tasks, which stay until they are fetched"
     if files["removed"]:

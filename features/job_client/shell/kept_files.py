@@ -105,9 +105,9 @@ async def describe_files(client: Client, tasks: Sequence[TaskRow]) -> KeptFiles:
         answer = answers.get(task["container_id"])
         if task["container_id"] in removals:
             files["removed"][task["task_id"]] = removal_cause(removals[task["container_id"]])
-        elif task["container_id"] in unfetched:
-            files["unfetched"] = files.get("unfetched", 0) + 1
         elif isinstance(answer, RemovalsFound):
+            if task["container_id"] in unfetched:
+                files["unfetched"] = files.get("unfetched", 0) + 1
             until_us = _end_us(task) + answer.kept_ms * 1_000
             files["kept_until_us"] = min(until_us, files.get("kept_until_us", until_us))
         elif task["agent_address"]:

@@ -54,7 +54,10 @@ class Cluster:
         return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent", "state": "active"}]
 
     async def ask(self, *_request: object) -> None:
-        """The hosts do not answer the news of a fetch."""
+        """Neither the hosts nor the leader answer the news of a fetch."""
+
+    async def leader(self) -> str:
+        return "tcp://m:1/master"
 
     async def request(self, request: object) -> None:
         raise InvalidInput("you may not read the records of this job")

@@ -77,7 +77,7 @@ def test_an_agent_that_lets_unfetched_results_expire_is_caught(monkeypatch: pyte
         sim.run(2 * KEPT_S)
 
 
-def test_show_gives_no_date_for_unfetched_files() -> None:
+def test_show_says_that_unfetched_files_outlast_their_date() -> None:
     sim, _ = with_result()
 
     shown = type_command(sim, "show 0").text

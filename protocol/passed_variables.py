@@ -2,6 +2,10 @@
 
 They are one secret, whose name begins with `PREFIX`. Unlike a role's secrets, it serves only whoever has set it, and
 the leader deletes it when the framework whose `SECRET_LABEL` names it has ended; see `KEPT_LABEL`.
+
+The values of an `env_file` are such secrets too. Those of a batch extend the name in its label by `OF_A_FILE`, and end
+with the batch. Those of other jobs begin with `LASTING_PREFIX`, and stay while their owner has any job: the earlier
+versions of a service, the runs of a cron job and a program's detached actors still need them, and no label names them.
 """
 
 from __future__ import annotations
@@ -13,6 +17,10 @@ from msgspec import Struct
 
 PREFIX = "passed-variables."
 """The prefix of the name of a secret that holds passed environment variables."""
+OF_A_FILE = ".file-"
+"""The part of a secret's name that marks the variables of an `env_file`."""
+LASTING_PREFIX = PREFIX.removesuffix(".") + OF_A_FILE
+"""The prefix of the name of a secret with the variables of an `env_file`, for a job other than a batch."""
 SECRET_LABEL = "passed-variables-secret"
 """The label in which a framework names the secret with its passed environment variables."""
 KEPT_LABEL = "passed-variables-kept"

@@ -24,6 +24,7 @@ from mesos_actor.actors.master_parts.given_ports import GivenPorts
 from mesos_actor.actors.master_parts.image_lookups import ImageLookups
 from mesos_actor.actors.master_parts.inspection.journal_writer import JournalWriter
 from mesos_actor.actors.master_parts.inspection.queries import number_position
+from mesos_actor.actors.master_parts.inspection.release import list_release
 from mesos_actor.actors.master_parts.kills import Kills
 from mesos_actor.actors.master_parts.launches import Launches
 from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures
@@ -67,6 +68,7 @@ from mesos_actor.protocol.messages.checkpoints import QUERY as CHECKPOINTS_QUERY
 from mesos_actor.protocol.messages.registry import AppendAudit, FrameworkRecord, Leading, ProposalRefused
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ownership import SCHEDULERS_PRINCIPAL
+from mesos_actor.protocol.releases import RELEASE_QUERY
 from mesos_actor.protocol.senders import Sender
 
 PARTS: tuple[type, ...] = tuple(TermPart.__subclasses__())
@@ -170,6 +172,7 @@ class LeaderTerm:
         for create in extensions:
             self.extensions.add(create(self))
 
+        self.operators.add_query(RELEASE_QUERY, (list_release, number_position))
         self.operators.add_query(CHECKPOINTS_QUERY, (self.checkpoints.query, number_position))
         self.operators.add_query(CHECKPOINT_HOSTS_QUERY, (self.checkpoints.query_hosts, number_position))
         kernel_parts = [part for part in vars(self).values() if isinstance(part, TermPart)]

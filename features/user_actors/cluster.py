@@ -42,6 +42,7 @@ from mesos_actor.features.workers.environment import Environment, surroundings_o
 from mesos_actor.features.workers.values import Handle, Outbox, Parcel
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
 from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.passed_variables import LASTING_PREFIX
 
 if TYPE_CHECKING:
     from mesos_actor.features.jobs.specs.jobs import TaskSpec
@@ -498,7 +499,9 @@ def _spec(
 
     # A child may differ from its parent in its variables, secrets and key, so the spec has them apart from the rest.
     command = surroundings_of(task)
-    shared = msgspec.structs.replace(command, env={}, credential=False, secrets=tuple(task.secret_env.values()))
+    of_env_files = (name for name in task.secrets if name.startswith(LASTING_PREFIX))
+    inherited = (*task.secret_env.values(), *of_env_files)
+    shared = msgspec.structs.replace(command, env={}, credential=False, secrets=inherited)
     return Spec(
         class_name=kind.__qualname__,
         arguments=arguments,

@@ -54,6 +54,12 @@ from mesos_actor.protocol.messages.values import Volume
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.validation.container import sandbox_source
 from mesos_actor.protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
+from mesos_actor.protocol.validation.mounts import (
+    MAX_DATA_PATH_CHARS,
+    MAX_DATA_PATHS,
+    missing_volume_error,
+    unmounted_paths,
+)
 
 ENGINE_PAUSE_S = 1.0
 """Retry delay while the engine is unreachable."""
@@ -137,7 +143,9 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         launch = self._as_its_user(launch)
         try:
             self._fetch(launch)
-            image = self._image_for_user(launch, self._image(launch))
+            image = self._image(launch)
+            self._require_volumes(launch, image)
+            image = self._image_for_user(launch, image)
             key = self.options.key
             pids_limit = self.options.pids_limit
             disk = disk_for(launch.limits, self.sandbox)
@@ -249,6 +257,14 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         with open_regular(reference.path, rules, self.sandbox) as file, self._turn_to_pull():
             loaded = self._engine.load(file, self.cancelled)
         return name or loaded
+
+    def _require_volumes(self, launch: LaunchContainer, image: str) -> None:
+        """Raise CommandError if the launch requires a volume for each VOLUME of the image, and lacks one."""
+        container = launch.command.container
+        if container is None or not container.requires_volumes:
+            return
+        if paths := unmounted_paths(self._engine.inspect_image(image).data_paths[:MAX_DATA_PATHS], launch.command):
+            raise CommandError(missing_volume_error([path[:MAX_DATA_PATH_CHARS] for path in paths]))
 
     def _image_for_user(self, launch: LaunchContainer, name: str) -> str:
         """Return the image to run: for a team's user, one whose directories belong to that user."""

@@ -66,6 +66,8 @@ class EngineImage(NamedTuple):
 
     image_id: str
     has_command: bool
+    data_paths: tuple[str, ...] = ()
+    """The paths that it declares with VOLUME."""
 
 
 class ignoring(contextlib.AbstractContextManager[None]):
@@ -179,7 +181,8 @@ class Engine:
     def inspect_image(self, name: str) -> EngineImage:
         found = self._call(lambda: self._api.inspect_image(name))
         config = found.get("Config") or {}
-        return EngineImage(found["Id"], bool(config.get("Cmd") or config.get("Entrypoint")))
+        has_command = bool(config.get("Cmd") or config.get("Entrypoint"))
+        return EngineImage(found["Id"], has_command, tuple(config.get("Volumes") or ()))
 
     def read_files(self, engine_id: str, read: Callable[[IO[bytes]], bytes]) -> bytes:
         """Return what `read` makes of a tar stream of the container's files."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pwd
 
-from mesos_actor.isolation.host_paths.home_states import NO_HOME
 from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX, account_id
 
 
@@ -17,7 +16,7 @@ def find_user(user: str) -> pwd.struct_passwd | None:
     number = account_id(user)
     if _listed(str(number)) is not None:  # the host has given this id to somebody else
         return None
-    return pwd.struct_passwd((user, "x", number, number, "", NO_HOME, "/bin/sh"))
+    return pwd.struct_passwd((user, "x", number, number, "", "/nonexistent", "/bin/sh"))
 
 
 def _listed(user: str) -> pwd.struct_passwd | None:

@@ -199,7 +199,9 @@ def _can_be_set(variables: Mapping[str, str]) -> bool:
 
 def passed_on(launch: LaunchContainer) -> Mapping[str, str]:
     """The submitter's variables. Raises CommandError if they are not text."""
-    data = b"".join(secret.data for secret in launch.secrets if secret.name.startswith(passed_variables.PREFIX))
+    values = {secret.name: secret.data for secret in launch.secrets if secret.name.startswith(passed_variables.PREFIX)}
+    # A later secret overrides an earlier one, as an `env_file` does the submitter's shell.
+    data = b"".join(values.pop(name, b"") for name in launch.command.secrets) + b"".join(values.values())
     try:
         return _decode_passed(data)
     except UnicodeDecodeError:

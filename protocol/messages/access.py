@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from mesos_actor.protocol.ids import OperationId, Principal, Role
+from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal, Role
 from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Few, Id, Many, Text
 from mesos_actor.protocol.messages.quotas import Quota, TimeLimit
@@ -28,11 +28,19 @@ class SecretValue(Value, frozen=True):
 class PutSecret(Message, frozen=True):
     """A request to create or replace a secret of a role, for a principal that may use the role. Answer:
     OperationResult.
+
+    If the name has `passed_variables.LASTING_PREFIX` and the owner has such a secret with an equal value in the role,
+    that one is renewed instead. The answer's data is the name to use. So equal variables give equal definitions, and
+    the name tells nothing about them.
     """
 
     operation_id: Id[OperationId]
     role: Id[Role]
     secret: SecretValue
+    job: Id[FrameworkId] = FrameworkId("")
+    """For such a name: the job whose owner is to own the secret; empty: the sender owns it."""
+    dry_run: bool = False
+    """Store nothing, and only answer."""
 
 
 class RemoveSecret(Message, frozen=True):

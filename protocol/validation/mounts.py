@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import pairwise
 
 from mesos_actor.protocol.messages.values import Command, VolumeMount
@@ -93,3 +94,12 @@ def describe_unmounted(paths: Iterable[str]) -> str:
     """Return the warning for the result of `unmounted_paths`; empty if there are none."""
     listed = ", ".join(paths)
     return f"{NO_VOLUME}: {listed}" if listed else ""
+
+
+def missing_volume_error(paths: Sequence[str]) -> str:
+    """Return the refusal for a result of `unmounted_paths` that is not empty, with the lines to add."""
+    volume = f'volume = {{ name = "data", size = "1GiB", path = {json.dumps(paths[0])} }}'
+    return (
+        f"the image keeps data in {', '.join(paths)}, which each restart would empty; add a volume for each path, as "
+        f"in `{volume}`, or, if the data may be lost, add to `container`: ephemeral = {json.dumps(list(paths))}"
+    )

@@ -4,11 +4,14 @@ of those that end with a job.
 
 from __future__ import annotations
 
+from itertools import islice
+
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, on_event, recovers, timer
+from mesos_actor.actors.master_parts.access.file_variables import FRESH_US, FileVariables
 from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient, request_of
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
-from mesos_actor.protocol.ids import Address, FrameworkId, role_error
+from mesos_actor.protocol.ids import Address, FrameworkId, Principal, role_error
 from mesos_actor.protocol.messages.access import PutSecret, RemoveSecret
 from mesos_actor.protocol.messages.registry import (
     ClusterRecords,
@@ -20,7 +23,15 @@ from mesos_actor.protocol.messages.registry import (
     SetSecret,
     UpdateFramework,
 )
-from mesos_actor.protocol.passed_variables import KEPT_AFTER_FAILURE_S, KEPT_LABEL, SECRET_LABEL, is_passed
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.passed_variables import (
+    KEPT_AFTER_FAILURE_S,
+    KEPT_LABEL,
+    LASTING_PREFIX,
+    OF_A_FILE,
+    SECRET_LABEL,
+    is_passed,
+)
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.secrets import secrets_error
 
@@ -34,6 +45,8 @@ RETRY_US = 10 * SECOND_US
 """The delay before a failed write of a secret is retried."""
 SWEEP_US = 5 * SECOND_US
 """The interval between sweeps for passed variables whose job has ended or never came."""
+LASTING_SWEEP_US = 60 * SECOND_US
+"""The interval between sweeps for the variables of an `env_file` whose owner has no job any more."""
 UNCLAIMED_US = 600 * SECOND_US
 """How long passed variables wait for their job to be submitted."""
 KEPT_US = (KEPT_AFTER_FAILURE_S + 30) * SECOND_US
@@ -43,6 +56,15 @@ KEPT_US = (KEPT_AFTER_FAILURE_S + 30) * SECOND_US
 
 def _name(record: SecretRecord) -> str:
     return record.path.rpartition("/")[2]
+
+
+def _claimed_name(record: SecretRecord) -> str:
+    """The name by which a job's label keeps these passed variables."""
+    return _name(record).partition(OF_A_FILE)[0]
+
+
+def _is_lasting(record: SecretRecord) -> bool:
+    return _name(record).startswith(LASTING_PREFIX)
 
 
 class Secrets(TermPart):
@@ -61,6 +83,7 @@ class Secrets(TermPart):
         self._passed: dict[str, dict[str, None]] = {}
         #: The paths of those that may have no job, each with the framework that has given them up, if any.
         self._unclaimed: dict[str, FrameworkId | None] = {}
+        self._lasting = FileVariables(tables.cluster)
 
     @handles(PutSecret, RemoveSecret, sender=Sender.OWNER)
     def on_request(self, ctx: Context, sender: Address, message: PutSecret | RemoveSecret) -> None:
@@ -80,13 +103,42 @@ class Secrets(TermPart):
         elif self._has_too_many_pending(ctx.principal):
             text = f"Too many secrets of '{ctx.principal}' wait for the registry; ask again"
             self.replies.refuse(ctx, sender, message, "full", text)
+        elif isinstance(message, PutSecret) and name.startswith(LASTING_PREFIX):
+            self._put_lasting(ctx, sender, message, role)
+        elif isinstance(message, PutSecret) and message.dry_run:
+            ctx.send(sender, OperationResult(message.operation_id, ok=True))
         else:
-            sealed = self.store.seal(path, message.secret.data) if isinstance(message, PutSecret) else b""
-            command = SetSecret(path, sealed, ctx.principal, ctx.now_us)
-            # Without the id, a delayed duplicate could bring back an old value.
-            request_id = f"{ctx.principal} secret {message.operation_id}" if message.operation_id else ""
-            subject = ("secret", path, sealed, request_id)
-            self.registry.propose(ctx, subject, command, request_of(ctx, sender, message), request_id)
+            self._propose(ctx, sender, message, path, ctx.principal)
+
+    def _put_lasting(self, ctx: Context, sender: Address, message: PutSecret, role: str) -> None:
+        owner = ctx.principal
+        if job := self.cluster.frameworks.get(message.job):
+            # The answer tells whether the job has these values, so only somebody who can read them there may ask.
+            if not self.access.may(ctx.principal, "exec", job.info):
+                text = self.access.refusal_text(ctx.principal, job.info, "kill", "exec")
+                self.replies.refuse(ctx, sender, message, "unauthorized", text)
+                return
+            owner = job.info.principal
+            if role not in job.info.roles:
+                self.replies.refuse(ctx, sender, message, "invalid", f"That job does not have the role {role!r}")
+                return
+
+        known = self._lasting.find_equal(owner, role, message.secret.data)
+        name = message.secret.name if known is None else _name(known)
+        if message.dry_run or (known is not None and ctx.now_us - known.since_us < FRESH_US):
+            ctx.send(sender, OperationResult(message.operation_id, ok=True, data=name.encode()))
+        else:
+            self._propose(ctx, sender, message, f"{role}/{name}", owner)
+
+    def _propose(
+        self, ctx: Context, sender: Address, message: PutSecret | RemoveSecret, path: str, owner: Principal
+    ) -> None:
+        sealed = self.store.seal(path, message.secret.data) if isinstance(message, PutSecret) else b""
+        command = SetSecret(path, sealed, owner, ctx.now_us)
+        # Without the id, a delayed duplicate could bring back an old value.
+        request_id = f"{ctx.principal} secret {message.operation_id}" if message.operation_id else ""
+        subject = ("secret", path, sealed, request_id)
+        self.registry.propose(ctx, subject, command, request_of(ctx, sender, message), request_id)
 
     def _has_too_many_pending(self, principal: str) -> bool:
         sizes_bytes = [
@@ -106,7 +158,10 @@ class Secrets(TermPart):
                 self._keep(ctx, record)
                 if self.store.key_of(record) in self.store.keys()[1:]:  # a rotation began during the write
                     self._unchecked.append(record.path)
-        self.registry.answer_done(ctx, operation)
+
+        assert isinstance(operation.command, SetSecret)
+        name = operation.command.path.rpartition("/")[2]
+        self.registry.answer_done(ctx, operation, name.encode() if name.startswith(LASTING_PREFIX) else b"")
         if self._unchecked:
             self.timers.reset(ctx, "reseal", 0)
 
@@ -124,9 +179,14 @@ class Secrets(TermPart):
             self.timers.arm(ctx, "reseal", 0)
 
     def _keep(self, ctx: Context, record: SecretRecord) -> None:
+        if _is_lasting(record):
+            self._forget(record.path)  # it may have had another owner
+            self._lasting.add(record)
+            self.timers.arm(ctx, "file-variables", LASTING_SWEEP_US)
+
         self.store.records[record.path] = record
-        if is_passed(record.path):
-            self._passed.setdefault(_name(record), {})[record.path] = None
+        if is_passed(record.path) and not _is_lasting(record):
+            self._passed.setdefault(_claimed_name(record), {})[record.path] = None
             self._unclaimed.setdefault(record.path)
             self.timers.arm(ctx, "passed-variables", SWEEP_US)
 
@@ -135,10 +195,15 @@ class Secrets(TermPart):
         if record is None or not is_passed(path):
             return
 
+        if _is_lasting(record):
+            self._lasting.drop(record)
+            return
+
+        name = _claimed_name(record)
         self._unclaimed.pop(path, None)
-        del self._passed[_name(record)][path]
-        if not self._passed[_name(record)]:
-            del self._passed[_name(record)]
+        del self._passed[name][path]
+        if not self._passed[name]:
+            del self._passed[name]
 
     @on_event("committed")
     def _note_release(self, ctx: Context, command: Command, _records: ClusterRecords) -> None:
@@ -179,10 +244,21 @@ class Secrets(TermPart):
             return KEPT_LABEL in self.cluster.frameworks[framework_id].info.labels
         return KEPT_LABEL in ended.info.labels and ended.outcome != "finished" and now_us < ended.since_us + KEPT_US
 
+    @timer("file-variables")
+    def sweep_lasting(self, ctx: Context, _rest: str) -> None:
+        """Delete the lasting variables that no job can need. A failed write is repeated next time."""
+        commands = (operation.command for operation in self.registry.pending.all())
+        renewed = {command.path for command in commands if isinstance(command, SetSecret)}
+        for path in islice(self._lasting.obsolete(ctx.now_us), MAX_DELETIONS):
+            if path not in renewed:
+                self.registry.propose(ctx, ("sweep", path), SetSecret(path, b""))
+        if self._lasting:
+            self.timers.arm(ctx, "file-variables", LASTING_SWEEP_US)
+
     def _claimants(self, record: SecretRecord) -> list[FrameworkId]:
         """Return the live and removed frameworks of the secret's owner that name it."""
         cluster = self.cluster
-        ids = cluster.framework_index.with_variables(_name(record))
+        ids = cluster.framework_index.with_variables(_claimed_name(record))
         frameworks = (cluster.frameworks.get(name) or cluster.removed[name] for name in ids)
         return [framework.framework_id for framework in frameworks if framework.info.principal == record.principal]
 

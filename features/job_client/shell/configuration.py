@@ -20,26 +20,42 @@ _OF_A_SHELL = re.compile(r"\$[{(]?(?:PORT(\d+)|PORT_([A-Z0-9_]+)|(PORT|HOST|MESO
 _INSTEAD = {"PORT": "port.0", "HOST": "host.ip", "MESOS_ACTOR_INDEX": "copy"}
 _EARLIEST_START_S = 10**8
 """A smaller `start_at`, such as 2200 or 20300131, is meant as something else than a Unix time."""
+_ONE_OF_ENV = re.compile(r"""\benv(?:\.get\(["']|\[["']|\.)(\w+)""").findall
+_ALL_OF_ENV = re.compile(r"\{[{%][^{}]{0,300}?\benv\b(?!\[[\"']|\.(?!items\b|keys\b|values\b))").search
 _BEFORE_A_SCRIPT = re.compile(r"-[a-z]*c[a-z]*").fullmatch
 
 
 def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
-    """Return an unvalidated table of a task, with its `env_file` in `env` and each template's `source` as `text`.
-    Raises InvalidInput, which begins with the key."""
+    """Return an unvalidated table of a task, with the variables of its `env_file` in `env` and their names in
+    `hidden_env`, and each template's `source` as `text`. Raises InvalidInput, which begins with the key."""
     done = dict(table)
     _check_start_at(done.get("start_at"))
     paths = [done["env_file"]] if isinstance(done.get("env_file"), str) else done.get("env_file")
     has_valid_env = isinstance(done.get("env", {}), dict)
     if has_valid_env and isinstance(paths, list) and all(isinstance(path, str) for path in paths):
-        del done["env_file"]
-        done["env"] = read_env_files(paths) | done.get("env", {})
+        done = with_env_files(done, paths)
     if isinstance(templates := done.get("template"), list):
-        done["template"] = [_template(template, f"template[{number}]") for number, template in enumerate(templates)]
-    _check_variables(done, "")
+        hidden = done["hidden_env"] if paths and isinstance(done.get("hidden_env"), list) else []
+        done["template"] = [_template(table, f"template[{number}]", hidden) for number, table in enumerate(templates)]
+    _check_variables(table, "")
     for key in ("health_check", "readiness_check"):
         if isinstance(done.get(key), dict):
             _check_variables(done[key], f"{key}.")
     return done
+
+
+def with_env_files(table: dict[str, Any], paths: list[str]) -> dict[str, Any]:
+    """Return a task's table with the variables of the files at `paths`. Raises InvalidInput."""
+    own = table.get("env", {})
+    read = {name: value for name, value in read_env_files(paths).items() if name not in own}
+    for name, value in read.items():
+        if VARIABLE.search(value):
+            raise InvalidInput(
+                f"env_file: the value of {name} is a secret, in which no {{{{ … }}}} is replaced; set it in `env`"
+            )
+    if not read:
+        return {key: value for key, value in table.items() if key not in ("env_file", "hidden_env")}
+    return table | {"env": read | own, "hidden_env": sorted(read)}
 
 
 def _check_start_at(value: object) -> None:
@@ -47,7 +63,7 @@ def _check_start_at(value: object) -> None:
         raise InvalidInput(f"start_at: {value} is a Unix time long ago; for a date or a delay, use `submit --start-at`")
 
 
-def _template(table: Any, where: str) -> Any:
+def _template(table: Any, where: str, hidden: Sequence[str]) -> Any:
     from jinja2 import TemplateSyntaxError, meta
 
     from mesos_actor.isolation.pipeline.template_process import NAMES, environment
@@ -60,13 +76,23 @@ def _template(table: Any, where: str) -> Any:
         table = {**table, "source": "", "text": read_short_text(path, f"{where}.source")}
     if isinstance(text := table.get("text"), str):
         try:
-            unknown = meta.find_undeclared_variables(environment().parse(text)) - set(NAMES)
+            used = meta.find_undeclared_variables(environment().parse(text))
         except TemplateSyntaxError as error:
             raise InvalidInput(f"{where}.{key}: line {error.lineno} of the template: {error.message}") from None
-        if unknown:
+        if unknown := used - set(NAMES):
             advice = f"a template sees {', '.join(NAMES)}; put other text between {{% raw %}} and {{% endraw %}}"
             raise InvalidInput(f"{where}.{key}: {min(unknown)!r} is unknown; {advice}")
+        if "env" in used and (name := _find_hidden(text, hidden)):
+            raise InvalidInput(
+                f"{where}.{key}: a template sees no secret, and so not {name} of env_file; set it in `env`"
+            )
     return table
+
+
+def _find_hidden(template: str, hidden: Sequence[str]) -> str:
+    """Return one of the variables `hidden` that the template would read; empty if there is none."""
+    read = set(hidden) if _ALL_OF_ENV(template) else set(_ONE_OF_ENV(template))
+    return min(read.intersection(hidden), default="")
 
 
 def _check_variables(table: dict[str, Any], where: str) -> None:

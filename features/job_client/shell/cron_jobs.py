@@ -37,11 +37,11 @@ def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> Applied:
     jobs.check_name_in_other_roles(cluster, "cron", spec.name, data["role"], is_role_chosen=is_role_chosen)
     spec = cron_spec(data).batch
 
-    def read_current() -> object:
-        own = [job for job in jobs.cron_jobs(cluster, spec.name) if jobs.is_in_team(job, spec.role)]
-        return [shown.get("spec") for shown in jobs.describe(cluster, own)]
+    def find_own() -> list[JobRow]:
+        return [job for job in jobs.cron_jobs(cluster, spec.name) if jobs.is_in_team(job, spec.role)]
 
-    data = admit(cluster, CRON, data, spec, pins=ImagePins(cluster, spec.role, read_current)).data
+    pins = ImagePins(cluster, spec.role, lambda: [shown.get("spec") for shown in jobs.describe(cluster, find_own())])
+    data = admit(cluster, CRON, data, spec, pins=pins, find_owners_job=lambda: jobs.owners_job(find_own())).data
     advice.warn(cluster, f"a run of {spec.name}", spec.role, shapes_of(spec))
 
     for job in jobs.cron_jobs(cluster, spec.name):

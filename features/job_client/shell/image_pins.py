@@ -24,7 +24,7 @@ from mesos_actor.protocol.messages.clients import ResolveImage
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.messages.values import ContainerSpec
 from mesos_actor.protocol.validation.image_reference import is_movable, parse_image_reference
-from mesos_actor.protocol.validation.mounts import NO_VOLUME_REMEDY, describe_unmounted, unmounted_paths
+from mesos_actor.protocol.validation.mounts import unmounted_paths
 from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity, tell
@@ -85,28 +85,31 @@ class ImagePins:
                     keys["image"] = self._pin_image(container, shape)
         return pinned
 
-    def warn_of_missing_volumes(self, spec: ServiceSpec) -> None:
-        """After `pin`: name the paths at which the service's image keeps data, and which have no volume."""
-        container = spec.container
-        if container is None or not container.image or container.pull == "never":
-            return
+    def find_missing_volumes(self, spec: ServiceSpec) -> tuple[str, ...]:
+        """After `pin`: return the paths at which an image of the service keeps data, and which have no volume. Only a
+        registry can tell that beforehand; of other images, the host finds it out at the start."""
+        mounts = (*spec.own_mounts(0), *parse_mounts(spec.mounts, spec.role, "service"))
+        parts = [(spec.container, replace(spec.to_command(), mounts=mounts))]
+        parts += ((sidecar.container, sidecar.to_command()) for sidecar in spec.sidecar)
+        for container, command in parts:
+            if container is not None and (paths := unmounted_paths(self._ask_data_paths(container, spec), command)):
+                return paths
+        return ()
+
+    def _ask_data_paths(self, container: ContainerTable, spec: ServiceSpec) -> list[str]:
+        if not container.image or container.pull == "never":
+            return []
         image = self._pinned.get(container.image, container.image)
         reference = parse_image_reference(image)
         if reference.is_on_disk or not reference.digest or self._has_failed:
-            return  # `status` names the paths once an instance runs
+            return []
 
         try:
             answer = self._resolve(replace(container, image=image), spec)
         except InvalidInput as error:
             tell(f"cannot find out whether {container.image} needs a volume: {error}")
-            return
-
-        _, *declared = answer.data.decode().split("\0")
-        mounts = (*spec.own_mounts(0), *parse_mounts(spec.mounts, spec.role, "service"))
-        paths = unmounted_paths(declared, replace(spec.to_command(), mounts=mounts))
-        if paths:
-            cause = describe_unmounted(paths)
-            tell(f"{spec.name} loses data at each restart: {cause}; {NO_VOLUME_REMEDY}")
+            return []
+        return answer.data.decode().split("\0")[1:]
 
     def _pin_container(self, table: Table, container: ContainerTable | None, shape: GroupShape) -> Table:
         if container is None or not container.image:

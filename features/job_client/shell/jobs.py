@@ -6,7 +6,7 @@ __lazy_modules__ = ["mesos_actor.protocol"]
 
 import contextlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
@@ -79,6 +79,11 @@ def check_name_in_other_roles(cluster: Connection, kind: str, name: str, role: s
             f'= "{role}"'
         )
     tell(f"{name} is new in the role {role!r}; the job in {other!r} stays as it is")
+
+
+def owners_job(found: Iterable[JobRow]) -> str:
+    """Return the id of the job among `found` that keeps its owner when this user changes it; empty if there is none."""
+    return next((job["framework_id"] for job in found if not job.get("can_take_over")), "")
 
 
 def take_over(cluster: Connection, job: JobRow) -> None:

@@ -29,6 +29,7 @@ from mesos_actor.features.job_client.rerun_plan import (
 )
 from mesos_actor.features.job_client.shell import jobs, own_variables
 from mesos_actor.features.job_client.shell.batches import Draft
+from mesos_actor.features.job_client.shell.hidden_variables import with_files_read_again
 from mesos_actor.features.job_client.shell.local_files import has_changed
 from mesos_actor.features.job_client.shell.output_files import lost_instances
 from mesos_actor.features.job_client.shell.own_shell import OwnShell, recall
@@ -133,7 +134,8 @@ def _draft(
         _check_not_overridden(data, plan.chosen, changes.get("workdir", ""))
         _tell_of_code(source, data, plan.chosen)
         commit = "" if "workdir" in changes else source["labels"].get(COMMIT_LABEL, "")
-        draft = Draft(own_variables.with_secret(data), changes, commit=commit, shell=_earlier_shell(source, passed))
+        data = with_files_read_again(own_variables.with_secret(data), SEND_ANEW)
+        draft = Draft(data, changes, commit=commit, shell=_earlier_shell(source, passed))
 
     _tell_of_others(job, plan)
     return draft._replace(

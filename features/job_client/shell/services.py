@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from mesos_actor.actors.master_parts.problems.problem import counted, named
 from mesos_actor.features.job_client.shell import advice, jobs
 from mesos_actor.features.job_client.shell.admission import admit
+from mesos_actor.features.job_client.shell.cluster_release import has_release
 from mesos_actor.features.job_client.shell.image_pins import ImagePins
 from mesos_actor.features.job_client.shell.rollouts import (
     WantedVersion,
@@ -24,6 +25,8 @@ from mesos_actor.features.jobs.specs.front_ends import SERVICE
 from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.releases import Release
+from mesos_actor.protocol.validation.mounts import missing_volume_error
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 
@@ -73,9 +76,45 @@ def _admit(cluster: Connection, service: Definition, dry_run: bool) -> Definitio
         return [shown.get("spec") for shown in jobs.describe(cluster, _running(cluster, spec))]
 
     pins = ImagePins(cluster, spec.role, read_current)
-    admitted = admit(cluster, SERVICE, service.data, spec, pins=pins, dry_run=dry_run)
-    pins.warn_of_missing_volumes(spec)
-    return service._replace(data=admitted.data)
+    admitted = admit(
+        cluster,
+        SERVICE,
+        service.data,
+        spec,
+        pins=pins,
+        find_owners_job=lambda: jobs.owners_job(_running(cluster, spec)),
+        dry_run=dry_run,
+    )
+    if not spec.has_image():
+        return service._replace(data=admitted.data)
+    return service._replace(data=_requiring_volumes(cluster, spec, admitted.data, pins.find_missing_volumes(spec)))
+
+
+def _requiring_volumes(
+    cluster: Connection, spec: ServiceSpec, data: dict[str, Any], missing: Sequence[str]
+) -> dict[str, Any]:
+    """Return the keys with `requires_volumes`, unless they leave a service running that was stored without it. Raises
+    InvalidInput if a new version lacks the volumes `missing`."""
+    if _keeps_unchecked_version(cluster, spec, data):
+        if missing:
+            tell(f"{spec.name} loses data at each restart: {missing_volume_error(missing)}")
+        return data
+
+    if missing:
+        raise InvalidInput(f"{spec.name}: {missing_volume_error(missing)}")
+    return data | {"requires_volumes": True} if has_release(cluster, Release(0, 8)) else data
+
+
+def _keeps_unchecked_version(cluster: Connection, spec: ServiceSpec, data: dict[str, Any]) -> bool:
+    running = _running(cluster, spec)
+    if not running:
+        return False
+
+    job = the_only(spec.name, running)
+    current = instruct_service(cluster, job, instructions.Show(brief=True))
+    if current["spec"].get("requires_volumes"):
+        return False
+    return bool(instruct_service(cluster, job, instructions.Plan(data))["version"] == current["version"])
 
 
 def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:

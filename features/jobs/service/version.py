@@ -11,7 +11,7 @@ from mesos_actor.actors.constraints import first_unmet, parse_constraint
 from mesos_actor.features.jobs.placement import borrowing_refusal, fill, listed
 from mesos_actor.features.jobs.specs.mounts import parse_mounts
 from mesos_actor.features.jobs.specs.services import ServiceSpec
-from mesos_actor.features.jobs.specs.sidecars import MAX_GROUPS_PER_VERSION
+from mesos_actor.features.jobs.specs.sidecars import MAX_GROUPS_PER_VERSION, TaskWithSidecars
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.environment import INDEX, LAUNCH
 from mesos_actor.protocol.ids import TaskId
@@ -37,6 +37,16 @@ def _without_texts(command: Command) -> Command:
     paths = _editable_texts(command)
     templates = (replace(file, text="") if file.path in paths else file for file in command.templates)
     return replace(command, templates=tuple(templates))
+
+
+def _requiring_volumes(task: Task) -> Task:
+    """Return the task with `requires_volumes` for its image and its sidecars' images. An init step ends anyway."""
+    if isinstance(task, TaskWithSidecars):
+        task = replace(task, sidecars=tuple(map(_requiring_volumes, task.sidecars)))
+    command = task.command
+    if task.init or command is None or command.container is None or not command.image:
+        return task
+    return replace(task, command=replace(command, container=replace(command.container, requires_volumes=True)))
 
 
 class Version:
@@ -165,4 +175,5 @@ class Version:
             kill_grace_ms=self.grace_ms,
             limits=self.limits,
         )
-        return self.spec.with_sidecars(self.spec.with_checks(task))
+        task = self.spec.with_sidecars(self.spec.with_checks(task))
+        return _requiring_volumes(task) if self.spec.requires_volumes else task

@@ -27,6 +27,7 @@ def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:
     else:
         written = _written(service_spec(spec) if kind == "service" else batch_spec(spec))
     written.pop("output_marker", None)  # `submit` has set it
+    written.pop("requires_volumes", None)  # `apply` has set it
     if "scale" in written or "every_host" in written:  # the service has set it, and `apply` would refuse it
         written.pop("instances", None)
 
@@ -96,11 +97,12 @@ def _name_volumes(table: dict[str, Any], name: str, path: str) -> bool:
 
 
 def _drop_passed_variables(table: dict[str, Any]) -> list[str]:
-    """Remove and return the secrets that end with their job."""
+    """Remove the secrets that end with their job, and return those with the variables of a shell."""
     secrets = table.pop("secrets", [])
     if lasting := [name for name in secrets if not name.startswith(passed_variables.PREFIX)]:
         table["secrets"] = lasting
-    return [name for name in secrets if name not in lasting]
+    table.pop("hidden_env", None)  # `env_file` stands for these
+    return [name for name in secrets if name not in lasting and passed_variables.OF_A_FILE not in name]
 
 
 def _cut(value: Any) -> Any:

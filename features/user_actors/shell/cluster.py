@@ -158,8 +158,9 @@ class Cluster(ThreadedCluster):
 
     def _admit(self, keys: dict[str, Any]) -> tuple[TaskSpec, Environment]:
         self._check_open()
-        if self._job.spec.task[0].workdirs() and abs(time.time() - self._admitted_s) > RENEW_S:
-            self._job.send()  # the masters drop a folder that no actor uses
+        defaults = self._job.spec.task[0]
+        if (defaults.workdirs() or defaults.hidden_env) and abs(time.time() - self._admitted_s) > RENEW_S:
+            self._job.send()  # the masters drop a folder and variables that no actor uses
             self._admitted_s = time.time()
 
         packages = keys.pop("packages", self._packages)
@@ -173,7 +174,7 @@ class Cluster(ThreadedCluster):
         """Return the encoded description of this process as it was at the first such spawn, and whether it has a top.
         Only actors with the same description can share a worker."""
         sends_files = bool(task.workdir or task.uris or task.files)
-        key = msgspec.msgpack.encode((task.cwd, sends_files, sorted({*task.env, *task.secret_env}), wanted))
+        key = msgspec.msgpack.encode((task.cwd, sends_files, sorted(task.variable_names()), wanted))
         if key not in self._programs:
             program = describe_process(
                 task,

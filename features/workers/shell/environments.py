@@ -92,6 +92,5 @@ def describe_process(task: TaskSpec, environment: Environment, *, has_own_python
     cwd = task.cwd or ("." if task.workdir or task.uris or task.files else "")
     requirements = gzip.decompress(environment.requirements).decode() if environment.requirements else ""
     is_chosen = bool(environment.image) or (has_own_python and not requirements)
-    own_variables = {*task.env, *task.secret_env}
     checked = None if is_chosen else requirements
-    return describe_program(cwd, own_variables, checked, **options)
+    return describe_program(cwd, task.variable_names(), checked, **options)

@@ -97,7 +97,9 @@ class ContainerSpec(Value, frozen=True):
     healthcheck: bool = True
     """Whether the image's HEALTHCHECK is the readiness check of a service's instance that has no check of its own."""
     ephemeral: Few[Text] = ()
-    """Paths that the image declares with VOLUME, and whose data may be lost without a warning."""
+    """Paths that the image declares with VOLUME, and whose data may be lost."""
+    requires_volumes: bool = False
+    """Fail the start if the image declares a VOLUME that has no volume and is not `ephemeral`."""
 
 
 UNLIMITED = -1

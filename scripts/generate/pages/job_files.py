@@ -43,7 +43,7 @@ TABLES: dict[Struct, str] = {
     HealthCheckTable: "health_check",
     CheckTable: "readiness_check",
 }
-SET_BY_COMMANDS = ("files", "item_files", "output_marker")
+SET_BY_COMMANDS = ("files", "item_files", "output_marker", "hidden_env", "requires_volumes")
 """Keys that users do not write."""
 
 EXAMPLES = {

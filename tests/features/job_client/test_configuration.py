@@ -86,3 +86,26 @@ def test_a_start_that_is_no_unix_time_is_refused(start_at: int) -> None:
     assert with_local_files({"name": "b", "start_at": 1_896_127_200})["start_at"] == 1_896_127_200
     with pytest.raises(InvalidInput, match=f"start_at: {start_at} is a Unix time long ago"):
         with_local_files({"name": "b", "start_at": start_at})
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["{{ env.A }}", "{{ env['A'] }}", "{{ env.get('A') }}", "{% for name in env %}{% endfor %}", "{{ env.items() }}"],
+)
+def test_a_template_that_would_miss_a_variable_of_the_file_is_refused(tmp_path: Path, text: str) -> None:
+    (file := tmp_path / "a").write_text("A=1\n")
+    with pytest.raises(InvalidInput, match="sees no secret, and so not A of env_file"):
+        read(env_file=str(file), template=[{"path": "a", "text": text}])
+
+    read(env_file=str(file), env={"A": "2"}, template=[{"path": "a", "text": text}])
+    read(env_file=str(file), env={"B": "2"}, template=[{"path": "a", "text": "env A={{ env.B }} {{ env['B'] }}"}])
+
+
+def test_no_error_shows_a_value_of_the_file(tmp_path: Path) -> None:
+    (file := tmp_path / "a").write_text("A='{{ marker }}$HOST'\n")
+    assert read(env_file=str(file)).env == {"A": "{{ marker }}$HOST"}
+
+    file.write_text("A=marker@{{ host.ip }}\n")
+    with pytest.raises(InvalidInput, match="the value of A is a secret") as raised:
+        read(env_file=str(file))
+    assert "marker" not in str(raised.value)

@@ -149,7 +149,7 @@ def test_a_tag_is_pinned_although_a_message_is_lost(bench: Bench, monkeypatch: p
 
 @pytest.mark.parametrize(("path", "is_named"), [("/var/lib/database", True), ("/var/lib/db", False), ("/var", False)])
 def test_a_path_of_data_without_a_volume_is_named(
-    bench: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, path: str, is_named: bool
+    bench: Any, monkeypatch: pytest.MonkeyPatch, path: str, is_named: bool
 ) -> None:
     def answer(port: Any, message: FindDigest) -> None:
         port._ends.send(ImageLookedUp(message.launch.container_id, OLD, data_paths=("/var/lib/db",)))
@@ -160,5 +160,4 @@ def test_a_path_of_data_without_a_volume_is_named(
     pins = image_pins.ImagePins(bench, "ads")
 
     assert pins.pin(data, service_spec(data))["container"] == {"image": f"app:1@{OLD}"}
-    pins.warn_of_missing_volumes(service_spec(data))
-    assert ("/var/lib/db;" in caplog.text) is is_named
+    assert pins.find_missing_volumes(service_spec(data)) == (("/var/lib/db",) if is_named else ())

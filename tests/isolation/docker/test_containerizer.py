@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.docker import container_thread
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
+from mesos_actor.isolation.docker.engine import EngineImage
 from mesos_actor.isolation.docker.saved_states import COMPLETE_MARKER, load_states
 from mesos_actor.isolation.launcher.output_note import WARNINGS_NAME
 from mesos_actor.isolation.mount_table import Mount
@@ -520,3 +521,19 @@ def test_a_checkpoint_is_refused_by_name(bench: Any, make_launch: MakeLaunch) ->
     bench.send(with_checkpoint(make_launch(A, Command(("ignores-term",)))))
 
     assert bench.expect(ContainerFailed, A).text.startswith("checkpoint: Docker Engine cannot apply it")
+
+
+def test_an_images_data_needs_a_volume_if_the_launch_says_so(
+    bench: Any, engine: PretendedEngine, make_launch: MakeLaunch, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        engine, "inspect_image", lambda name: EngineImage(name, has_command=True, data_paths=("/data",))
+    )
+    strict = msgspec.structs.replace(SPEC, requires_volumes=True)
+
+    bench.send(make_launch(A, Command(("sleep", "1000"), container=strict)))
+    assert 'ephemeral = ["/data"]' in bench.expect(ContainerFailed, A).text
+
+    lenient = msgspec.structs.replace(strict, ephemeral=("/data",))
+    bench.send(make_launch(B, Command(("sleep", "1000"), container=lenient)))
+    bench.expect(ContainerStarted, B)

@@ -18,16 +18,19 @@ OPTIONS: tuple[str, ...] = ()
 """The same as options of `run`, if it has such an option."""
 LINE = "echo done"
 """The job's command. It prints `done` only if the key has had its effect."""
+ADDED_BY_ADMISSION = {"hidden_env", "requires_volumes"}
+"""The new keys that no user writes. A client adds them only once the upgrade is finished, so no job is refused."""
 
 
 def find_new_keys() -> set[str]:
-    """Return the keys of job files that `ADDITIONS` names."""
-    return {
+    """Return the keys of job files that `ADDITIONS` names, and that users write."""
+    added = {
         field.encode_name
         for table in reachable(BatchSpec, ServiceSpec, CronTiming)
         for field in table.fields
         if any(f"{base.__name__}.{field.name}" in releases.ADDITIONS for base in table.cls.__mro__)
     }
+    return added - ADDED_BY_ADMISSION
 
 
 def check_keys() -> None:

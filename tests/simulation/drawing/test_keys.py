@@ -32,7 +32,7 @@ SEEDS = 1_000
 OF_THE_PROCESS = {
     *("shell", "env", "env_file", "secret_env", "credential", "template", "uris", "files", "packages"),
     *("cwd", "terminal", "user", "umask", "rlimits", "output", "stop_signal", "group_volumes", "reuse_container"),
-    *("workdir", "oom_kill"),
+    *("workdir", "oom_kill", "hidden_env"),
 }
 """What a host does to start a process once the task is there. The simulated hosts run no real process. If a host cannot
 do so, as for want of a file or a secret, the launch fails, and failed launches are drawn."""
@@ -40,7 +40,7 @@ NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
     BatchSpec: {"notify"},
     TaskSpec: OF_THE_PROCESS | {"item_files", "stdout", "stderr", "warn_signal"},
     # `after` is carried out by `apply`, which sends one service at a time.
-    ServiceSpec: (OF_THE_PROCESS - {"env"}) | {"labels", "after", "notify"},
+    ServiceSpec: (OF_THE_PROCESS - {"env"}) | {"labels", "after", "notify", "requires_volumes"},
     UpdateSpec: set(),
     # These say where the number is read. What follows from the number is drawn.
     ScaleTable: {"https", "command", "shell", "json", "metric", "job", "port", "headers", "timeout"},

@@ -14,7 +14,7 @@ from mesos_actor.features.jobs.specs.options import JOB_KEYS, as_parsed, with_op
 from mesos_actor.features.jobs.specs.sections import ContainerTable
 from tests.cluster.front_ends.table import SCENES
 
-NO_OPTIONS = {"name", "task", "command", "shell", "files", "item_files", "output_marker"}
+NO_OPTIONS = {"name", "task", "command", "shell", "files", "item_files", "output_marker", "hidden_env"}
 """Every scene has a name and a program, and users do not write the last three."""
 OF_A_BATCH = set(BatchSpec.__struct_fields__) - NO_OPTIONS
 OF_A_TASK = set(TaskSpec.__struct_fields__) - NO_OPTIONS - {"after"}  # a single group follows no other

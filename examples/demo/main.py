@@ -334,10 +334,10 @@ def show(cluster: LocalCluster, clients: str, page: bool) -> None:
             tour.preempt_a_training()
             tour.update_a_service()
             tour.share_and_fail_over()
-            tour.share_between_users()
-            tour.find_a_mistake()
             tour.run_a_slurm_script()
             tour.run_python()
+            tour.share_between_users()  # from here on, a task's /tmp is its own, and lacks the tour's files
+            tour.find_a_mistake()
             tour.look_back()
         finally:
             is_over.set()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import functools
 import os
+import shutil
 import stat
 import time
 from collections import deque
@@ -41,6 +42,7 @@ from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
 from mesos_actor.protocol.messages.containers import MAX_OTHERS, STEP_LOG, STREAMS, FileData, FileList, ReadFile
 from mesos_actor.protocol.messages.values import DirectoryEntry
 from mesos_actor.protocol.resources.text import size_text
+from mesos_actor.protocol.space import fit_error
 from mesos_actor.protocol.validation.output_limit import gap_line
 from mesos_actor.runtime.agent_client import SandboxClient
 from mesos_actor.runtime.fan_out import OUT_OF_TURN_BYTES, await_turn
@@ -325,6 +327,7 @@ class _Copy:
             if sum(file.entry.size_bytes for file in self._files.values()) > OUT_OF_TURN_BYTES:
                 await await_turn()
             files = self._plan_round()
+            _check_space(files)
             requests = self._requests([file for file in files if not file.is_log], may_share=number == 0)
             async with aclosing(self._sandbox.ask_each(requests, FileData)) as answers:
                 async for request, answer in answers:
@@ -481,6 +484,26 @@ class _Copy:
         tell(f"{file.path!r} has changed during the copy")
         self._discard()
         self._again[file.path] = file
+
+
+def _check_space(files: Sequence[_File]) -> None:
+    """Raise MesosActorError if this host's disk cannot take the files. Logs do not count: they may have gaps."""
+    files = [file for file in files if not file.is_log]
+    if sum(file.entry.size_bytes for file in files) <= PIECE_BYTES:
+        return
+
+    # A copy that proves equal to the file in its place is dropped, so such copies need space only one at a time.
+    new_bytes = beside_bytes = 0
+    for file in files:
+        if os.path.lexists(file.target):
+            beside_bytes = max(beside_bytes, file.entry.size_bytes - file.kept_bytes)
+        else:
+            new_bytes += file.entry.size_bytes - file.kept_bytes
+
+    folder = files[0].target.parent
+    disk = shutil.disk_usage(folder)
+    if disk.total and (error := fit_error(max(new_bytes, beside_bytes), disk.free)):  # some mounts tell no size
+        raise MesosActorError(f"{str(folder)!r} has no space for the copy: {error}; make space, or copy elsewhere")
 
 
 def _fits(file: _File, free_bytes: int) -> bool:

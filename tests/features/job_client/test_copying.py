@@ -143,6 +143,20 @@ def test_a_rotated_log_has_its_beginning_a_marked_gap_and_its_end(
     assert starts == [99_990, 70_000, 65_536]
 
 
+def test_a_copy_that_cannot_fit_is_refused_before_its_first_byte(
+    sandbox: SandboxClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with (tmp_path / "sandbox/out/sparse").open("wb") as file:
+        file.truncate(200 << 20)
+    disk = shutil.disk_usage(tmp_path)._replace(free=90 << 20)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
+
+    with pytest.raises(MesosActorError, match=r"20\d MiB are needed, and 90\.0 MiB are available"):
+        asyncio.run(copy_out(sandbox, "out", str(tmp_path)))
+
+    assert not any(path.stat().st_size for path in (tmp_path / "out").rglob("[!.]*") if path.is_file())
+
+
 def test_an_unreadable_name_does_not_end_a_copy(sandbox: SandboxClient, tmp_path: Path) -> None:
     (tmp_path / "sandbox/out/a\udcff").touch()
     with pytest.raises(MesosActorError, match="1 of the entries"):

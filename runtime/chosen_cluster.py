@@ -84,6 +84,12 @@ def on_cluster(text: str) -> str:
     return _command_pattern().sub(lambda found: found[1] or f"{found[0]} {_options_text()}", text)
 
 
+def with_options(options: Mapping[str, str], text: str) -> str:
+    """Like `on_cluster` within `chosen_by`, for other threads, which do not inherit that block."""
+    with chosen_by(options):
+        return on_cluster(text)
+
+
 def variables_text() -> str:
     """Return the options of `chosen_by` as variables to put before a command. Slurm's commands take only those."""
     options = _options.get() or {}
@@ -107,8 +113,7 @@ def _add_options(stream: Any, options: Mapping[str, str]) -> None:
     write: Callable[[str], int] = stream.write
 
     def write_on_cluster(text: str) -> int:
-        with chosen_by(options):  # a thread does not inherit the context
-            write(on_cluster(text))
+        write(with_options(options, text))
         return len(text)
 
     stream.write = write_on_cluster

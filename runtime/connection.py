@@ -5,13 +5,13 @@ Importing this module is cheap: the client is loaded at the first request.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, overload
 
 from mesos_actor.protocol.ids import OperationId
-from mesos_actor.runtime.chosen_cluster import chosen_by
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -58,6 +58,14 @@ class Connection(NamedTuple):
             options["--insecure"] = ""
         return options
 
+    def _suggesting(self) -> contextlib.AbstractContextManager[None]:
+        """Within the block, notices and errors suggest commands for this cluster."""
+        if not (options := self.options()):
+            return contextlib.nullcontext()
+        from mesos_actor.runtime.chosen_cluster import chosen_by
+
+        return chosen_by(options)
+
     def client(self, is_blocking: bool = False) -> Client:
         """Return a new client, for use in `async with`; see `ask` for `is_blocking`."""
         from mesos_actor.runtime.channels.blocking import BlockingChannel
@@ -73,14 +81,14 @@ class Connection(NamedTuple):
         """Return the result of `ask(client)`, which runs in an asyncio loop of its own."""
         import asyncio
 
-        with chosen_by(self.options()):
+        with self._suggesting():
             return _outside_loop(lambda: asyncio.run(_connected(self.client(), ask)))
 
     def ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Like `call`, but starts much faster, because it has no loop. So `ask` may await only the client's methods."""
         from mesos_actor.runtime.channels.blocking import complete
 
-        with chosen_by(self.options()):
+        with self._suggesting():
             return _outside_loop(lambda: complete(_connected(self.client(is_blocking=True), ask)))
 
     @overload

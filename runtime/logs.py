@@ -15,13 +15,13 @@ import time
 import traceback
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Literal, TextIO
 
 import msgspec
 from msgspec import Struct
 
 from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.runtime.chosen_cluster import chosen_by, on_cluster
 
 Level = Literal["debug", "info", "warning", "error"]
 LogStyle = Literal["text", "json", "sentences"]
@@ -233,8 +233,10 @@ class ProgramLog(Log):
     """
 
     def __init__(self, cluster_options: Mapping[str, str] | None = None) -> None:
+        from mesos_actor.runtime.chosen_cluster import with_options  # daemons and `run` have no such log
+
         super().__init__(level="debug")
-        self._cluster_options = cluster_options or {}
+        self._on_cluster = partial(with_options, cluster_options or {})
         self._logger = logging.getLogger("mesos_actor")
 
     def event(
@@ -254,9 +256,7 @@ class ProgramLog(Log):
         message = _message(event, cause, fields)
         if level == "warning" and fields.keys() == {"text"}:
             message = "\n  ".join(map(_escaped, str(fields["text"]).split("\n")))
-        with chosen_by(self._cluster_options):
-            message = on_cluster(message)
-        self._logger.log(rank, prefix + message, extra={"event": event, "fields": fields})
+        self._logger.log(rank, prefix + self._on_cluster(message), extra={"event": event, "fields": fields})
 
 
 class MemoryLog(Log):

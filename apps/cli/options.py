@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import wraps
 from inspect import Parameter
 from typing import Annotated, Any
@@ -17,8 +18,8 @@ from typer import Argument, BadParameter, Context, Option
 from mesos_actor.apps.terminal.signatures import Command, keyword, parameters_of, set_parameters
 from mesos_actor.protocol.durations import exact_ms
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.runtime.chosen_cluster import printing_on_cluster
 from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.runtime.chosen_cluster import printing_on_cluster
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
 """The variable that the script of `mesos-actor completion` sets when the shell requests completions."""
@@ -160,7 +161,7 @@ def with_connection_options(command: Command) -> Command:
         context_name = typed.pop("context_name")
         options = ({"--context": context_name} if context_name else {}) | Connection(**typed).options()
         prints_data = any(given.get(name) for name in ("as_json", "definition", "export"))
-        with printing_on_cluster(options, prints_data):
+        with printing_on_cluster(options, prints_data) if options else nullcontext():
             command(**given, cluster=_connection(context_name, **typed))
 
     return set_parameters(call, parameters)

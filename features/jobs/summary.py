@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, JobState, state_of_outcome
 
 if TYPE_CHECKING:
@@ -125,6 +124,8 @@ def away_text(framework: JobRow) -> str:
     job = framework["job"]
     what = f"{job['kind']} {framework['name']} ({number}): its scheduler"
     if not job["complete"]:
+        from mesos_actor.protocol.suggestions import command  # rarely needed, and every listing loads this module
+
         fix = command("cancel", number)
         return f"{what} waits for the rest of the submission; if that was interrupted, remove the job with: {fix}"
 

@@ -56,12 +56,12 @@ from mesos_actor.protocol.ids import Address, FrameworkId, TaskId, id_number
 from mesos_actor.protocol.messages.containers import STREAMS
 from mesos_actor.protocol.messages.values import OutputFile, OutputLimit, Status
 from mesos_actor.protocol.passed_variables import left_at_home_note
-from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import Notice, Reason
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.progress import Activity, activity
 from mesos_actor.runtime.session import run
+lazy from mesos_actor.protocol.suggestions import command
 
 if TYPE_CHECKING:
     from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal

@@ -38,9 +38,9 @@ from mesos_actor.features.jobs.summary import (
     state_of,
 )
 from mesos_actor.protocol.errors import InvalidInput, NotFound
-from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
+lazy from mesos_actor.protocol.suggestions import command
 
 if TYPE_CHECKING:
     from mesos_actor.features.jobs.report.record import JobReport

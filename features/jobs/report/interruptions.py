@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from mesos_actor.protocol.durations import brief_text
-from mesos_actor.protocol.suggestions import command
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import Interruptions, JobRow
@@ -50,5 +49,7 @@ def interruptions_text(causes: Sequence[Interruptions]) -> str:
 
 def interruptions_note(causes: Sequence[Interruptions], job: JobRow) -> str:
     """Return the line for `wait` and for the job's report; empty if no task was interrupted."""
+    from mesos_actor.protocol.suggestions import command
+
     text = interruptions_text(causes)
     return text and f"{text}; see: {command('tasks', '--all', job['number'])}"

@@ -15,7 +15,6 @@ from mesos_actor.protocol.ids import FrameworkId, Principal, id_number
 from mesos_actor.protocol.messages.history import ENDED_JOBS, FORGOTTEN_JOBS, QueryHistory
 from mesos_actor.protocol.messages.questions import MAX_PAGE, OperationResult, Query
 from mesos_actor.protocol.ownership import may_act_for
-from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client, new_id, read_pages
 from mesos_actor.runtime.progress import activity, tell_once
 
@@ -138,6 +137,8 @@ async def latest_run(client: Client, job: JobRow) -> JobRow:
     if kind_of(job) != "cron":
         return job
     if not (runs := await runs_of(client, job, most=1)):
+        from mesos_actor.protocol.suggestions import command
+
         raise NotFound(f"{label(job)} has not run yet; to run it now: {command('cron', 'trigger', job['number'])}")
     if AGAIN_LABEL in runs[-1]["labels"]:  # a rerun does not make an old run the latest
         runs = [run for run in await runs_of(client, job) if AGAIN_LABEL not in run["labels"]] or runs
@@ -224,6 +225,8 @@ async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[
         log.replay(page.chunks)
 
     if not log.state.get(SUBMISSION):
+        from mesos_actor.protocol.suggestions import command
+
         number = id_number(framework_id)
         raise NotFound(
             f"the cluster has not kept the definition of job {number}; for its tasks: {command('tasks', number)}"

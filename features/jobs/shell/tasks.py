@@ -10,7 +10,6 @@ from mesos_actor.features.jobs.summary import instance_of, kind_of, state_of
 from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, is_sidecar
 from mesos_actor.protocol.messages.history import REQUEUED
-from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 
@@ -158,6 +157,9 @@ async def chosen_tasks(client: Client, target: JobTarget, must_run: bool = False
     found = list(filter(is_live, tasks)) if must_run else tasks
     if found:
         return found
+
+    from mesos_actor.protocol.suggestions import command
+
     job = target.job
     if target.part and tasks:
         raise NotFound(

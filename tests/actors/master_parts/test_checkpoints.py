@@ -392,6 +392,16 @@ def test_the_bound_on_folders_never_takes_one_with_unfetched_output(monkeypatch:
     assert keys == {line_key("*", f"{job}/t/0") for job in jobs}
 
 
+@pytest.mark.parametrize("is_declared", [False, True])
+def test_a_folder_expires_unless_it_has_unfetched_output(is_declared: bool) -> None:
+    sim = cluster(1, resources="cpus:4;mem:1024", agent={"gc_delay_ms": 20_000})
+    saving = spec(command=["sleep", "1"], output_files=["out=/tmp/model"]) | {"output_marker": "marker"}
+    submit(sim, "batch", saving if is_declared else spec(command=["sleep", "1"]))
+    sim.run(300)
+
+    assert bool(sim.agents[0].volumes) == is_declared
+
+
 def test_a_colleague_cannot_block_a_waiting_job_by_writing_under_its_checkpoints_name() -> None:
     sim = cluster(2, resources="cpus:4;mem:1024")
     job = submit(sim, "batch", spec(command=["sleep", "1"]) | {"hold": True})

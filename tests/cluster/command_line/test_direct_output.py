@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.real_cluster import Cluster, until
 
 SCRIPT = "echo out; echo Error $((6 * 7)) >&2; exit 3"
 
@@ -63,6 +63,15 @@ def test_the_warning_of_a_silent_task_is_told(cluster: Cluster) -> None:
     ended = cluster.cli("run", "--shell", "--each", "--", script, ":::", *map(str, range(65)))  # too many to follow
 
     assert ": no home" in ended.err
+
+
+def test_a_stream_that_its_task_has_written_directly_waits_for_no_fetch(cluster: Cluster) -> None:
+    direct = cluster.submit("--stdout", "direct.log", "--", "echo", "42")
+    fetched = cluster.submit("--output-file", "stdout=fetched.log", "--", "echo", "42")
+    until(lambda: all(cluster.framework(job).get("outcome") for job in (direct, fetched)), "the batches' ends")
+
+    until(lambda: "not fetched" not in cluster.ok("show", direct), "the agent has seen the receipt")
+    assert "not fetched" in cluster.ok("show", fetched)
 
 
 def test_a_declared_log_stays_whole_while_the_other_is_rotated(cluster: Cluster) -> None:

@@ -317,9 +317,11 @@ def test_an_ephemeral_host_saves_without_a_drain() -> None:
     agent = sim.add_agent(settings={"ephemeral": True})
     first, _ = leave_results(sim)
     sim.run(1)
-    agent.crash(machine=True)
-
     assert read(sim, first, "r00") == CONTENT
+
+    sim.run(3)
+    agent.crash(machine=True)
+    assert read(sim, first, "r01") == CONTENT
 
 
 def test_only_the_team_reads_saved_results() -> None:

@@ -57,6 +57,10 @@ class Sweep(Client):
     async def page(self, query: object) -> tuple[list[Any], str]:
         return self.tasks if getattr(query, "what", "") == "tasks" else [], ""
 
+    async def leader(self) -> Address:
+        """No master takes the news of a fetch, so only the reads are counted."""
+        return Address("")
+
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(0)
 

@@ -35,7 +35,7 @@ def test_agents_as_a_table_and_as_json(shared: Cluster) -> None:
 
 
 def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path: Path) -> None:
-    line = f"echo one; echo wrong >&2; echo kept > note; {gate(tmp_path / 'go')}; echo two; echo no >/dev/stderr"
+    line = f"echo one; echo wrong >&2; echo kept > note; {gate(tmp_path / 'go')}; echo two; echo no >stderr"
     framework_id = shared.batch("looked-at", shell=line, group="look")
     shared.until_task("look.0", "RUNNING")
     (task,) = shared.json("tasks", "--job", framework_id, "--state", "running")

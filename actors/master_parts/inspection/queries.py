@@ -43,6 +43,7 @@ from mesos_actor.protocol.messages.clients import MAX_PAGE, Needs, Query, QueryR
 from mesos_actor.protocol.messages.jobs import Fault, Scaling
 from mesos_actor.protocol.messages.registry import AgentRecord, FrameworkRecord
 from mesos_actor.protocol.messages.values import Condition
+from mesos_actor.protocol.new_teams import is_own_team
 from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
 from mesos_actor.protocol.senders import UserBacklog
 from mesos_actor.protocol.task_state import SUSPENDED, TaskState
@@ -510,6 +511,7 @@ def _access(view: View, match: Mapping[str, str], after: int) -> Iterable[Candid
     access = view.cluster.access
     name = view.viewer.principal
     rules = [rule for rule in access.table.rules if access.has(name, "all") or name in (rule.name, *rule.members)]
+    rules.sort(key=is_own_team)  # Slurm's commands take the first rule's role for the default account
     if name != view.viewer.person:  # a job's credential, which has no rule in the table
         grant = access.grant(name)
         name = view.viewer.person

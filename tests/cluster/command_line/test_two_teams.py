@@ -56,6 +56,8 @@ def test_a_guests_own_team_has_nobodys_role_and_yields_to_a_shared_team(cluster:
     assert cluster.cli("access", "role", env=ann).out.strip() == "ann"
     cluster.ok("team", "add", "lab", "ann")
     assert cluster.cli("access", "role", env=ann).out.strip() == "lab"
+    rules = json.loads(cluster.cli("access", "show", "--json", env=ann).out)["rules"]
+    assert [rule["name"] for rule in rules] == ["@lab", "@ann"]  # Slurm's commands go by this order
     cluster.ok("team", "remove", "ann")
     assert "[teams.ann]" not in cluster.ok("team", "show")
 

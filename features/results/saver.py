@@ -189,7 +189,8 @@ class Saver(ResultKeeper):
         assert command is not None
         task_id = run.task.task_id
         paths = [normalize(result_path(pattern, command.env.get(INDEX, ""), task_id)) for pattern in command.results]
-        if run.stream.state is not TaskState.FINISHED:  # nobody fetches its other files
+        has_failed = run.stream.state is TaskState.FAILED and run.stream.running_since_us
+        if not (has_failed or run.stream.state is TaskState.FINISHED):  # nobody fetches its other files
             paths = [path for path in paths if path in STREAMS]
         if not paths:
             return

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import pairwise
@@ -30,7 +30,7 @@ from mesos_actor.runtime.progress import tell
 from mesos_actor.runtime.read_ahead import fan_out_reads
 
 if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import LocatedTask
+    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 
 class AttemptOutput(NamedTuple):
@@ -75,6 +75,15 @@ def declared_parts(
         directory, name = locate(target, values)
         receipt = f"{task['task_id']}.file-{number}"
         yield AttemptOutput(task, directory, name, receipt, source=file_name(source, values))
+
+
+def superseded_by(parts: Sequence[AttemptOutput], tasks: Iterable[TaskRow]) -> list[TaskRow]:
+    """Return the failed tasks that are other attempts of the parts' instances. Their files count as fetched with those
+    parts, or they would stay for ever."""
+    instances = {part.instance for part in parts}
+    chosen = {part.task["task_id"] for part in parts}
+    failed = (task for task in tasks if task["state"] == TaskState.FAILED and task["task_id"] not in chosen)
+    return [task for task in failed if instance_of(task["task_id"]) in instances]
 
 
 class Fetcher:
@@ -197,7 +206,11 @@ async def fetch_declared(client: Client, parts: list[AttemptOutput], patterns: C
     finally:
         fetcher.report("this run")
     if is_whole:
-        await report_fetched(client, (part.task for part in parts))
+        tasks = [part.task for part in parts]
+        if any(part.task["task_id"] != part.instance for part in parts):  # some were retried
+            failed = await client.query("tasks", {"framework_id": tasks[0]["framework_id"], "state": "FAILED"})
+            tasks += superseded_by(parts, failed)
+        await report_fetched(client, tasks)
     return is_whole
 
 

@@ -32,6 +32,7 @@ from mesos_actor.features.job_client.shell.fetching import (
     check_names,
     declared_parts,
     may_overlap,
+    superseded_by,
     writing,
 )
 from mesos_actor.features.job_client.shell.kept_files import find_removals, report_fetched
@@ -161,6 +162,8 @@ class _BatchFiles:
         self.parts: list[AttemptOutput] = []
         #: The parts of instances that a later attempt has run again.
         self.outdated: list[AttemptOutput] = []
+        #: The failed tasks whose files nobody fetches, because their instances have made a later attempt.
+        self.superseded: list[TaskRow] = []
         #: The parts of finished instances whose tasks the cluster no longer knows.
         self.forgotten: list[AttemptOutput] = []
         #: How many other instances should have a task, and have none.
@@ -179,6 +182,7 @@ class _BatchFiles:
         parts, unknown = _parts_of(self.plan, self.items, self.batch, tasks)
         self.parts = [part for part in parts if part.instance not in rerun]
         self.outdated = [part for part in parts if part.instance in rerun]
+        self.superseded = superseded_by(parts, tasks)
         lacks_success = _has_succeeded(self.batch) and bool(_find_unfinished(tasks))
         if is_over(self.batch) and (unknown or lacks_success):
             successes = await _read_successes(client, self.batch)
@@ -356,7 +360,7 @@ class _BatchFetcher:
 
         # Where `wait` may not write, it has compared the files of the finished tasks only.
         has_all = files.output_dir is not None or None not in files.receipts.values()
-        tasks = [part.task for part in (*files.parts, *files.outdated)]
+        tasks = [part.task for part in (*files.parts, *files.outdated)] + [*files.superseded]
         await report_fetched(self._client, (task for task in tasks if has_all or task["state"] == TaskState.FINISHED))
         return True
 

@@ -102,3 +102,16 @@ def test_a_launch_whose_files_do_not_fit_gets_space(bare: Cluster, disk: Path, t
     (tmp_path / "input").write_bytes(bytes(30 * MIB))
 
     assert bare.ok("run", "--uri", f"file://{tmp_path}/input", "--shell", "--", "wc -c <input") == f"{30 * MIB}\n"
+
+
+@pytest.mark.parametrize("front_end", ["run", "submit"])
+def test_a_failed_tasks_file_stays_until_it_or_a_later_attempts_is_fetched(shared, tmp_path, front_end) -> None:
+    name = f"fails-{front_end}"
+    options = ["--name", name, "--cpus", "0.1", "--retries", "1", "--output-file", f"report={tmp_path}/report"]
+    shared.cli(front_end, *options, "--shell", "--", "echo $MESOS_TASK_ID >report; exit 1")
+    if front_end == "submit":
+        until(lambda: "stay until they are fetched" in shared.ok("show", name), "the files are kept")
+        shared.cli("wait", name)
+
+    assert (tmp_path / "report").read_text() == f"{name}.0.1\n"
+    assert "until they are fetched" not in shared.ok("show", name)

@@ -77,13 +77,14 @@ async def copy_out(
     set_aside: SetAside,
     is_exact: bool = False,
     put_in_place: PutInPlace | None = None,
+    on_left_out: Callable[[], object] | None = None,
 ) -> Path:
     """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Return the path of the copy.
 
     What is in the way, or is no part of the tree, goes to `set_aside`; `put_in_place` decides for the files instead.
-    Within a tree, links, special files and what `name_error` refuses are skipped with a notice. Goes on where an
-    interrupted copy has stopped. Raises MesosActorError; for an unreadable part or a gap in a log, only after the rest
-    is copied.
+    Within a tree, links, special files and what `name_error` refuses are skipped with a notice. `on_left_out` is called
+    if the copy so lacks some content. Goes on where an interrupted copy has stopped. Raises MesosActorError; for an
+    unreadable part or a gap in a log, only after the rest is copied.
     """
     target = Path(destination)
     try:
@@ -97,7 +98,10 @@ async def copy_out(
         else:
             with activity(f"copying {source}") as shown:
                 clear = functools.partial(set_aside.clear, target)
-                await _Copy(sandbox, Progress(shown, source), put_in_place, clear).run(source, target)
+                copy = _Copy(sandbox, Progress(shown, source), put_in_place, clear)
+                await copy.run(source, target)
+                if on_left_out is not None and await copy.lacks_content():
+                    on_left_out()
     except OSError as error:
         advice = "; make space, and repeat the command to go on" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
         raise MesosActorError(f"cannot write to {str(target)!r}: {error.strerror}{advice}") from None
@@ -217,6 +221,10 @@ class _Copy:
         #: By path: the files of this round, and those among them that need another.
         self._files: dict[str, _File] = {}
         self._again: dict[str, _File] = {}
+        #: The links and the refused names that were skipped, and the versions of the files that were not.
+        self._links: list[str] = []
+        self._has_refused_names = False
+        self._versions = {""}
         self._is_tree = False
         self._unread = 0
         self._lost_bytes = 0
@@ -259,6 +267,20 @@ class _Copy:
             raise MesosActorError(
                 f"{str(target)!r} lacks {self._lost_bytes:,} bytes of output that were not kept; the rest is copied"
             )
+
+    async def lacks_content(self) -> bool:
+        """After `run`: whether something was skipped, other than a link to what is copied or is outside the sandbox."""
+        if self._has_refused_names:
+            return True
+
+        async with aclosing(self._sandbox.ask_each(map(self._sandbox.list_request, self._links), FileList)) as pages:
+            async for _, page in pages:
+                if isinstance(page, NotFound):
+                    continue
+                files = {entry.version for entry in page.entries if stat.S_ISREG(entry.mode)}
+                if not files <= self._versions or (page.entries and not files):  # only folders tell nothing
+                    return True
+        return False
 
     def _skip(self, error: MesosActorError) -> None:
         """Leave out an entry, such as one that was removed since the listing, or whose name is not UTF-8."""
@@ -304,6 +326,7 @@ class _Copy:
             local = target / entry.name
             if problem := name_error(local, names):
                 tell(f"{path!r} is not copied, because {problem}; {PACK_IT}")
+                self._has_refused_names = True
             elif stat.S_ISREG(entry.mode):
                 self._add_file(path, local, entry)
             elif local.is_symlink():  # the task chooses the names, and must not write through a link of ours
@@ -312,11 +335,14 @@ class _Copy:
                 folders[path] = local
             else:
                 tell(f"{path!r} is a link or a special file, and is not copied")
+                if stat.S_ISLNK(entry.mode):
+                    self._links.append(path)
         return folders
 
     def _add_file(self, path: str, target: Path, entry: DirectoryEntry) -> None:
         check_replaceable(target)
         self._files[path] = _File(path, target, entry)
+        self._versions.add(entry.version)
 
     # -- copying
 

@@ -96,6 +96,8 @@ class Fetcher:
         #: The agents that do not answer, so that each is waited for once.
         self._silent_agents: set[str] = set()
         self._of_failed_tasks: set[str] = set()
+        self.partly_copied: set[str] = set()
+        """The origins of the folders whose copies lack a `.git` or a link's target. They do not count as fetched."""
         #: Why declared files of failed tasks are not here.
         self._not_left: list[str] = []
 
@@ -143,7 +145,13 @@ class Fetcher:
             try:
                 with marked_incomplete(path, part.origin):  # a declared file may be a folder
                     await copy_out(
-                        sandbox, part.source, str(path), self.set_aside, is_exact=True, put_in_place=put_in_place
+                        sandbox,
+                        part.source,
+                        str(path),
+                        self.set_aside,
+                        is_exact=True,
+                        put_in_place=put_in_place,
+                        on_left_out=partial(self.partly_copied.add, part.origin),
                     )
             except NotFound as error:
                 if part.is_promised and not isinstance(error, ResultLost):
@@ -169,6 +177,8 @@ class Fetcher:
         self.set_aside.report(f"the output of {subject}")
         if self._of_failed_tasks:
             tell(f"fetched from a task that has failed: {first_of(sorted(self._of_failed_tasks))}")
+        if self.partly_copied:
+            tell("what was not copied stays on the cluster, until you delete it with `files delete`")
         if self._not_left:
             tell(f"not fetched from a task that has failed: {first_of(sorted(self._not_left))}")
 
@@ -206,11 +216,12 @@ async def fetch_declared(client: Client, parts: list[AttemptOutput], patterns: C
     finally:
         fetcher.report("this run")
     if is_whole:
+        kept = {part.task["task_id"] for part in parts if part.origin in fetcher.partly_copied}
         tasks = [part.task for part in parts]
         if any(part.task["task_id"] != part.instance for part in parts):  # some were retried
             failed = await client.query("tasks", {"framework_id": tasks[0]["framework_id"], "state": "FAILED"})
             tasks += superseded_by(parts, failed)
-        await report_fetched(client, tasks)
+        await report_fetched(client, (task for task in tasks if task["task_id"] not in kept))
     return is_whole
 
 

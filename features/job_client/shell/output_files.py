@@ -360,9 +360,18 @@ class _BatchFetcher:
 
         # Where `wait` may not write, it has compared the files of the finished tasks only.
         has_all = files.output_dir is not None or None not in files.receipts.values()
+        kept = {part.task["task_id"] for part in files.parts if self._is_partly_copied(part)}
         tasks = [part.task for part in (*files.parts, *files.outdated)] + [*files.superseded]
+        tasks = [task for task in tasks if task["task_id"] not in kept]
         await report_fetched(self._client, (task for task in tasks if has_all or task["state"] == TaskState.FINISHED))
         return True
+
+    def _is_partly_copied(self, part: AttemptOutput) -> bool:
+        """A later `wait` copies nothing, and so needs a record of that."""
+        origin = f"{part.origin} in part"
+        if part.origin in self._fetcher.partly_copied:
+            self._files.deliveries.record(origin, self._files.path_of(part))
+        return self._files.deliveries.knows(origin)
 
     async def _fetch_target(self, parts: list[AttemptOutput]) -> None:
         files = self._files

@@ -22,6 +22,7 @@ from pathlib import Path
 from mesos_actor.features.job_client.shell.partial_copies import PREFIX
 from mesos_actor.features.jobs.batch.output_names import MAX_NAME_BYTES, REPLACED, with_wildcards
 from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER
+from mesos_actor.protocol.direct_output import MAX_NOTE_BYTES, parse_note
 from mesos_actor.runtime.progress import tell
 
 _NO_RESULTS = (PREFIX, REPLACED, ".git")
@@ -59,7 +60,8 @@ class SetAside:
         if folder == result and is_shared_folder(folder):
             return
         others = [pattern for pattern in self._patterns if not may_be_named_by(pattern, str(result))]
-        yield from _find_strays(folder, modes, others)
+        spared = _written_directly(folder)
+        yield from (path for path in _find_strays(folder, modes, others) if path.name not in spared)
 
     def move(self, result: Path, path: Path) -> None:
         """Set aside `path`, which is `result` or lies below it."""
@@ -107,6 +109,19 @@ def is_shared_folder(folder: Path) -> bool:
     with contextlib.suppress(FileNotFoundError):  # the working directory was removed
         places.append(str(Path.cwd()))
     return any(Path(place).is_relative_to(real) for place in places) or bool(folder.stat().st_mode & stat.S_ISVTX)
+
+
+def _written_directly(folder: Path) -> set[str]:
+    """Return the names in a folder that are or hold the files which another job's tasks write there. Their receipts
+    stay in that job's marker until its `wait` has seen them."""
+    names = set()
+    for receipt in folder.glob(f"{PREFIX}*/*"):
+        with contextlib.suppress(OSError, ValueError, IndexError):  # it is no receipt of a file in this folder
+            with open(os.open(receipt, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+                direct = parse_note(os.pread(file.fileno(), MAX_NOTE_BYTES, 0))
+            if direct is not None:
+                names.add(Path(direct.path).resolve().relative_to(folder.resolve()).parts[0])
+    return names
 
 
 def _find_strays(folder: Path, modes: Mapping[str, int], patterns: Sequence[str]) -> Iterator[Path]:

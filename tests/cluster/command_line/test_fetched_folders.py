@@ -68,3 +68,38 @@ def test_a_whole_sandbox_is_not_mixed_with_other_files(shared: Cluster, tmp_path
     assert ended.stdout.split() == ["1", "0", "0"], ended
     assert files_in(tmp_path / "downloads") == {"notes": "mine"}
     assert files_in(tmp_path / "copy")["n"] == "new"
+
+
+LEFT_OUT = {
+    "ln -s a out/best; ln -s step out/latest; ln -s /etc/passwd out/far": False,
+    "echo weights >w; ln -s ../w out/best": True,
+    "mkdir d; echo weights >d/w; ln -s ../d out/best": True,
+    "mkdir out/.git; echo history >out/.git/HEAD": True,
+}
+
+
+@FRONT_ENDS
+@pytest.mark.parametrize("line", LEFT_OUT)
+def test_what_a_copy_leaves_out_stays_on_the_cluster(
+    shared: Cluster, tmp_path: Path, front_end: str, line: str
+) -> None:
+    name = f"{front_end}-{list(LEFT_OUT).index(line)}"
+    task = f"mkdir -p out/step; echo 1 | tee out/a >out/step/b; {line}"
+    again = "; mesos-actor wait $job" if front_end == "submit" else ""
+    ended = shell(shared, tmp_path, f"{front_end} --name {name} --output-file out --shell -- '{task}'{again}")
+
+    assert ended.returncode == 0, ended
+    assert ("stay until they are fetched" in shared.ok("show", name)) == LEFT_OUT[line]
+
+
+def test_the_log_that_another_job_writes_stays_in_the_folder(shared: Cluster, tmp_path: Path) -> None:
+    script = """
+        task="echo 1; until [ -e $PWD/go ]; do sleep 0.05; done"
+        job=$(mesos-actor submit --cpus 0.1 --stdout logs/a.log --shell -- "$task")
+        until [ -s logs/a.log ]; do sleep 0.05; done
+        run --output-file logs --shell -- 'mkdir logs; printf 2 >logs/b'
+        touch go; mesos-actor wait $job"""
+    ended = shell(shared, tmp_path, script)
+
+    assert ended.returncode == 0, ended
+    assert files_in(tmp_path / "logs") == {"a.log": "1\n", "b": "2"}

@@ -265,6 +265,8 @@ class SlurmJobRow:
         self.place = row.queue or Place()
         #: Instance -> its latest task.
         self.runs: dict[str, TaskAttempt] = {}
+        #: A container -> the earlier job that has run it, if this job is a continuation.
+        self.earlier_containers: dict[str, FrameworkId] = {}
         self.add_runs(row.tasks)
 
         # A log begins with the submission. The row leaves that out, so an empty one takes its place.
@@ -317,13 +319,20 @@ class SlurmJobRow:
                 entries.append(entry)
 
         running = sum(entry.state == RUNNING for entry in entries)
-        for position, entry in enumerate(entries):
-            if entry.state == PENDING:  # it was requeued
-                entries[position] = entry._replace(reason=self._pending_reason(running, dependency_reason=""))
+        entries = [part for entry in entries for part in self._with_reasons(entry, running)]
         if waiting:
             for dependency_reason, indexes in self._by_dependency_reason(waiting).items():
                 entries.append(ListingEntry(self, indexes, PENDING, self._pending_reason(running, dependency_reason)))
         return [part for entry in entries for part in self._by_comment(entry)] if self.task_comments else entries
+
+    def _with_reasons(self, entry: ListingEntry, running: int) -> list[ListingEntry]:
+        """A task that was requeued may never have started, and then still has its dependencies."""
+        if entry.state != PENDING:
+            return [entry]
+        by_reason = self._by_dependency_reason(list(entry.indexes)).items()
+        return [
+            entry._replace(indexes=indexes, reason=self._pending_reason(running, why)) for why, indexes in by_reason
+        ]
 
     def _by_comment(self, entry: ListingEntry) -> list[ListingEntry]:
         by_comment: dict[str | None, list[int]] = {}
@@ -332,15 +341,12 @@ class SlurmJobRow:
         return [entry._replace(indexes=indexes) for indexes in by_comment.values()]
 
     def _by_dependency_reason(self, waiting: list[int]) -> dict[str, list[int]]:
-        outcomes = self._dependency_outcomes()
         if not self._verdicts:
-            return {self.request.dependency_reason(outcomes): waiting}
+            return {self.request.dependency_reason(self._dependency_outcomes): waiting}
 
-        combined = combine_verdicts(self.request, self._verdicts, outcomes)
-        verdicts = dict(zip(self.request.indexes(), combined, strict=True))
         groups: dict[str, list[int]] = {}
         for index in waiting:
-            groups.setdefault(REASONS[verdicts[index]], []).append(index)
+            groups.setdefault(REASONS[self._verdicts_by_index[index]], []).append(index)
         return groups
 
     def _recorded_entries(self) -> Iterator[ListingEntry]:
@@ -407,8 +413,14 @@ class SlurmJobRow:
             return "JobArrayTaskLimit"
         return _WAIT_REASONS.get(self.place.reason, "Resources")
 
+    @cached_property
+    def _verdicts_by_index(self) -> dict[int, int]:
+        combined = combine_verdicts(self.request, self._verdicts, self._dependency_outcomes)
+        return dict(zip(self.request.indexes(), combined, strict=True))
+
+    @cached_property
     def _dependency_outcomes(self) -> dict[int, str]:
-        """Return the outcomes of the awaited jobs that have ended, by their numbers."""
+        """The outcomes of the awaited jobs that have ended, by their numbers."""
         prefix = f"{END}/"
         return {
             id_number(FrameworkId(key.removeprefix(prefix))): outcome.decode()

@@ -10,19 +10,19 @@ from __future__ import annotations
 import os
 import signal
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
 from mesos_actor.isolation.launcher.lease import LEASE
 from mesos_actor.isolation.launcher.limits import set_limit
 from mesos_actor.isolation.launcher.output_note import write_notes
-from mesos_actor.isolation.launcher.program import Program, Shortcut
+from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES, Program, Shortcut
 from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
 
 SHORTCUT_FIELDS = frozenset(
     ("argv", "env", "cwd", "chdir", "out", "err", "user", "limits", "cgroup", "confine", "team", "reuse", "max_reused")
-) | {"processors", "lease", "output_capacity_bytes"}
+) | {"processors", "lease"}
 """The fields that a shortcut stands in for, or that are applied before it runs. A program that sets any other field
 gets no shortcut."""
 
@@ -34,6 +34,8 @@ def with_shortcut(program: Program, shortcut: Shortcut) -> Program:
     candidate = program
     if program.stop_signal == signal.SIGTERM:
         candidate = program._replace(stop_signal=0)  # no wrapper passes the signal on, so all processes get SIGTERM
+    if program.output_capacity_bytes == UNLIMITED_BYTES:
+        candidate = candidate._replace(output_capacity_bytes=0)  # the program's streams are files of its own
 
     if not candidate.sets_only(SHORTCUT_FIELDS):
         return program
@@ -41,9 +43,7 @@ def with_shortcut(program: Program, shortcut: Shortcut) -> Program:
 
 
 @contextmanager
-def prepare(
-    shortcut: Shortcut, lease: int, redirect_stream: Callable[[int, int], object] = os.dup2
-) -> Iterator[dict[str, str]]:
+def prepare(shortcut: Shortcut, lease: int) -> Iterator[dict[str, str]]:
     """Enter the program's directory, take its umask, limits and streams for a while, and yield its variables. Raises
     OSError or ValueError, and SpawnError if `lease` is over."""
     _create_files(shortcut)
@@ -57,7 +57,7 @@ def prepare(
             original = undo.enter_context(closed_after(os.dup(stream)))
             undo.callback(os.dup2, original, stream)
 
-        _redirect_streams(shortcut, lease, redirect_stream)
+        _redirect_streams(shortcut, lease)
         env = shortcut.env | {name: path for name, path in shortcut.directory_env.items() if os.path.isdir(path)}
         LEASE.check(lease)
         yield env
@@ -75,7 +75,7 @@ def _create_files(shortcut: Shortcut) -> None:
         os.link(target, path)
 
 
-def _redirect_streams(shortcut: Shortcut, lease: int, redirect_stream: Callable[[int, int], object]) -> None:
+def _redirect_streams(shortcut: Shortcut, lease: int) -> None:
     input_path, output_path, error_path = shortcut.streams
     with ExitStack() as opened:
         source = opened.enter_context(closed_after(_open_existing(input_path, os.O_RDONLY)))
@@ -85,11 +85,8 @@ def _redirect_streams(shortcut: Shortcut, lease: int, redirect_stream: Callable[
         }
 
         write_notes(shortcut.env, output_path, error_path, outputs)
-        os.dup2(source, 0)
-        redirect_stream(outputs[output_path], 1)
-        redirect_stream(outputs[error_path], 2)
-        if output_path == error_path:  # two pipes would lose the order
-            os.dup2(1, 2)
+        for stream, descriptor in enumerate((source, outputs[output_path], outputs[error_path])):
+            os.dup2(descriptor, stream)
 
 
 def _open_output(path: str, lease: int, *, appends: bool) -> int:

@@ -88,6 +88,8 @@ def spawn(program: Program, stdin: int = -1, to_relay: int = -1) -> tuple[int, i
         _confinement()  # import before the fork, or every child would import it again
     if program.output_files:
         from mesos_actor.isolation.launcher import output_files  # noqa: F401 - for the child, which cannot import once it is confined
+    if program.shortcut:
+        from mesos_actor.isolation.launcher import shortcut  # noqa: F401 - likewise
     if program.wrapper:
         from mesos_actor.isolation.launcher import output_note  # noqa: F401 - likewise
     if program.user:
@@ -346,14 +348,14 @@ def _limit(program: Program) -> None:
         raise SpawnError("spawn", f"cannot set the resource limits {raised}: {error_text(error)}") from None
 
 
-def _execute_shortcut(shortcut: Shortcut | None, lease: int, redirect_stream: _Redirect) -> None:
+def _execute_shortcut(shortcut: Shortcut | None, lease: int) -> None:
     """Execute the shortcut. Returns only if the task's own command must run, which meets the same error and
     reports it.
     """
     if shortcut is not None:
         from mesos_actor.isolation.launcher.shortcut import prepare
 
-        with contextlib.suppress(OSError, ValueError), prepare(shortcut, lease, redirect_stream) as env:
+        with contextlib.suppress(OSError, ValueError), prepare(shortcut, lease) as env:
             os.execve(shortcut.argv[0], shortcut.argv, env)
 
 
@@ -453,7 +455,7 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
             redirect(program.output_files, program.env, redirect_stream, program.lease)
         os.umask(program.umask)
         bind_to_processors(program.processors)
-        _execute_shortcut(program.shortcut, program.lease, redirect_stream)
+        _execute_shortcut(program.shortcut, program.lease)
         check_lease_for(file, program.lease)
         _execute_wrapper(program, file)
         try:

@@ -192,8 +192,6 @@ def _start(program: Program, streams: list[int], init: Init | None, pipes: Runne
 
     if program.shortcut is not None:
         with shortcut.prepare(program.shortcut, program.lease) as env:
-            if program.output_capacity_bytes:
-                pipes.insert()
             return spawn_in_session(program.shortcut.argv[0], program.shortcut.argv, env, [])
 
     file = spawn.resolve(program.argv[0], program.env.get("PATH") or spawn.DEFAULT_PATH)

@@ -19,7 +19,7 @@ from mesos_actor.protocol.errors import InvalidInput
 
 _END = r"""\s'"<>|&;()`:,"""
 """The characters that may end a path inside a shell line, or in a list of paths."""
-_LEADS_UP = re.compile(rf"(?:^|[={_END}])(?:-[A-Za-z])?((?:\./)?\.\./[^{_END}]+)")
+_LEADS_UP = re.compile(rf"(?:(>\s*)|^|[={_END}])(?:-[A-Za-z])?((?:\./)?\.\./[^{_END}]+)")
 _CHANGES_DIRECTORY = re.compile(r"\b(cd|pushd|chdir)\b").search
 
 
@@ -46,25 +46,29 @@ def refuse_paths_into_workdirs(job: Mapping[str, Any], folders: Mapping[str, Fol
 
 
 def _refuse_paths_that_lead_out(table: Mapping[str, Any], folder: Folder) -> None:
-    """A command may first enter a subfolder, as `make -C src DATA=../data` does. So a path counts only if it exists
-    outside the workdir, and nowhere in the copy."""
+    """A word such as `../a` may also be a pattern for sed. So it counts only if it is the target of a redirection, or
+    if it begins with something that exists outside the workdir."""
+    texts = [(key, text) for key, text in _texts_of(table) if "../" in text and not _CHANGES_DIRECTORY(text)]
+    if not texts:
+        return
+
+    # A command may first enter a subfolder that it names, as `make -C src DATA=../data` does.
+    words = {os.path.normpath(word) for _, text in _texts_of(table) for word in re.split(f"[={_END}]|^-C", text)}
+    subfolders = words.intersection(folder.names)
     top = Path(table["workdir"]).resolve()
-    paths = {
-        _without_wildcards(path): key
-        for key, text in _texts_of(table)
-        if "../" in text and not _CHANGES_DIRECTORY(text)
-        for path in _LEADS_UP.findall(text)
-    }
-    for path, key in paths.items():
-        target = Path(os.path.normpath(top / table.get("cwd", "") / path))
-        if target.is_relative_to(top) or top.is_relative_to(target) or not os.path.exists(target):  # noqa: PTH110
-            continue
-        ending = "/" + os.path.normpath(path).replace("../", "")
-        if not any(f"/{name}".endswith(ending) for name in folder.names):
-            raise InvalidInput(
-                f"{key}: {path!r} is outside the workdir, so the task would not find it; to send it along, link to it "
-                f"from the workdir with `ln -sr`, or give its absolute path if the hosts share it"
-            )
+    start = top / table.get("cwd", "")
+    for key, text in texts:
+        for redirection, word in _LEADS_UP.findall(text):
+            path = _without_wildcards(word)
+            outside = Path(os.path.normpath(start / re.sub(r"^((?:\.\.?/)*[^/]*).*", r"\1", path)))
+            if outside.is_relative_to(top) or top.is_relative_to(outside) or not (redirection or outside.exists()):
+                continue
+            if not any(os.path.normpath(f"{subfolder}/{path}") in folder.names for subfolder in subfolders):
+                raise InvalidInput(
+                    f"{key}: {path!r} is outside the workdir, so it is another place for the task; link to an input "
+                    f"from the workdir with `ln -sr`, fetch a result with --output-file, or give an absolute path that "
+                    "the hosts share"
+                )
 
 
 def variables_into(workdir: str, variables: Mapping[str, str]) -> list[str]:

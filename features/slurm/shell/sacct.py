@@ -225,7 +225,10 @@ async def _add_history(client: Client, jobs: Sequence[SlurmJobRow]) -> None:
         async for rows in read_pages(client, QueryHistory(new_id(), "tasks", {"framework_id": ids})):
             for row in rows:
                 run = TaskAttempt._make(row[key] or 0 for key in _HISTORY_KEYS)
-                by_id[row["framework_id"]].add_runs([run])
+                job = by_id[row["framework_id"]]
+                job.add_runs([run])
+                if row["framework_id"] != job.framework_id:
+                    job.earlier_containers[run.container_id] = row["framework_id"]
 
 
 def _read_period_s(options: Options, ids: Sequence[JobId]) -> tuple[int, float]:

@@ -128,10 +128,8 @@ REOPENING_JOBS = {
     "a job file": "submit_file job.toml",
     "a typed command": "submit --stdout log --stderr log -- ./job",
     "a new container": "submit --no-reuse --stdout log --stderr log -- ./job",
-    "sbatch": "sbatch --wait -o log job",
-    "sbatch beside our process": "sbatch --wait -o log --time 5 --signal USR1 job",
+    "a step in its job's log": "sbatch --wait -o log --wrap 'srun ./job'",
     "a step": "sbatch --wait -o /dev/null --wrap 'srun -o log ./job'",
-    "a step with a file for each task": "sbatch --wait -o /dev/null --wrap 'srun -o log%t ./job; mv log0 log'",
 }
 
 
@@ -149,6 +147,16 @@ def test_opening_a_stream_by_its_name_erases_no_file_of_the_users(shared: Cluste
     ended = shell(shared, tmp_path, script)
 
     assert ended.stdout == "1 2 3 4 5 6\n" * 3, ended
+
+
+@pytest.mark.parametrize("options", ["", "--time 5 --signal USR1"])  # the second has a process of ours beside it
+def test_a_slurm_script_finds_its_own_output_at_once(shared: Cluster, tmp_path: Path, options: str) -> None:
+    script = f"""
+        mesos-actor slurm install bin >/dev/null
+        bin/sbatch --wait {options} -o log --wrap 'for n in 1 2 3; do echo a$n; echo b$n >>log; done' >/dev/null"""
+    ended = shell(shared, tmp_path, script)
+
+    assert (tmp_path / "log").read_text().split() == ["a1", "b1", "a2", "b2", "a3", "b3"], ended
 
 
 @FRONT_ENDS

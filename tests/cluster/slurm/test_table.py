@@ -151,6 +151,24 @@ def test_only_the_named_tasks_of_an_ended_array_run_again(env: dict[str, str], t
     assert output.splitlines() == [*states, *seen], errors
 
 
+INHERITED = """
+held=$(submit --hold --wrap true)
+waiting=$(submit -d afterok:$held --wrap true)
+scancel $waiting; ended $waiting; scontrol requeue $waiting; squeue -h -j $waiting -o %r
+scancel $waiting $held
+id=$(submit --array=1-2 --wrap 'srun true; exit $((SLURM_ARRAY_TASK_ID - 1))')
+ended $id; scontrol requeue ${id}_2; ended $id
+steps() { sacct -nP -j $id -o JobID | grep -c '[.]0$'; }
+eventually 2 steps; steps
+"""
+
+
+def test_a_requeued_job_keeps_its_dependency_and_its_other_tasks_steps(env: dict[str, str], tmp_path: Path) -> None:
+    output, errors = run_case(FUNCTIONS + INHERITED, tmp_path / "case", env)
+
+    assert output.split() == ["Dependency", "2"], errors
+
+
 LONG_SCRIPT = """
 { echo '#!/bin/sh'; seq 2000 | sed 's/^/# /'; } >job
 id=$(submit --hold -J first --comment=old -t 10 job)

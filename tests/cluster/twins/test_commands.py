@@ -89,9 +89,17 @@ def test_only_an_unnamed_path_of_what_is_sent_leads_into_the_copy(shared, tmp_pa
     assert ended.stdout == f"{tmp_path}/project/ignored {tmp_path}/project/sent\n", ended.stderr
 
 
-@pytest.mark.parametrize("command", ["ls ../data", "sh -c 'cat ../data/*.csv'", "true --in=./../data/a.csv"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("ls ../data", "sh -c 'cat ../data/*.csv'", "true --in=./../data/a.csv"),
+        *("mkdir ../data/new", "sh -c 'echo 5 > ../new.txt'"),
+    ],
+)
 def test_a_path_that_leads_out_of_the_workdir_is_refused(shared, tmp_path, command):
-    ended = typed(shared, tmp_path, Situation(f"on {command}", "mkdir ../data; touch ../data/a.csv"), "run")
+    ended = typed(
+        shared, tmp_path, Situation(f"on {command}", "mkdir -p ../data src/data; touch {..,src}/data/a.csv"), "run"
+    )
 
     assert ended.returncode == 2
     assert "is outside the workdir" in ended.stderr

@@ -20,7 +20,6 @@ from mesos_actor.features.slurm.shell.nodes.bridge import Keepers
 from mesos_actor.features.slurm.shell.sandbox import FORWARDED, SHELL, STEPS
 from mesos_actor.isolation.launcher.output_note import write_notes
 from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
-from mesos_actor.isolation.output_pipes import OutputPipes
 from mesos_actor.isolation.portable_calls import pidfd_open, spawn_in_session
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import MesosActorError
@@ -67,7 +66,7 @@ def job_environment(job: Allocation, passed_env: Mapping[str, str], directory: s
     return script.build_environment(job, task_env, submitted_env, directory, (os.getuid(), os.getgid()))
 
 
-def _start_script(job: Allocation, pipes: OutputPipes) -> int:
+def _start_script(job: Allocation) -> int:
     """Start the script in a session of its own, and return its pid. Our standard error becomes the script's."""
     passed = sandbox.unpack(os.environ[PACKED])
     script_path = f"{os.environ[environment.SANDBOX]}/{sandbox.SCRIPT}"
@@ -84,8 +83,7 @@ def _start_script(job: Allocation, pipes: OutputPipes) -> int:
     os.dup2(descriptors[error_path], 2)
     redirections = [
         (os.POSIX_SPAWN_DUP2, os.open(input_path, os.O_RDONLY), 0),
-        (os.POSIX_SPAWN_DUP2, pipes.writer_for(descriptors[output_path]), 1),
-        (os.POSIX_SPAWN_DUP2, pipes.writer_for(descriptors[error_path]), 2),
+        (os.POSIX_SPAWN_DUP2, descriptors[output_path], 1),
     ]
 
     argv = [script_path, *passed["arguments"]]
@@ -135,16 +133,15 @@ def _signal_session(session: int, number: int) -> int:
     return signal_session(session, number)
 
 
-def _wait(keepers: Keepers, pipes: OutputPipes, others: list[int], limit_s: float | None) -> bool:
-    """Wait, perhaps copy output or start a keeper, and return whether one of `others` can be read."""
-    ready, _, _ = select.select([keepers.listener.fileno(), *pipes.readers, *others], [], [], limit_s)
-    pipes.copy(ready)
+def _wait(keepers: Keepers, others: list[int], limit_s: float | None) -> bool:
+    """Wait, perhaps start a keeper, and return whether one of `others` can be read."""
+    ready, _, _ = select.select([keepers.listener.fileno(), *others], [], [], limit_s)
     if keepers.listener.fileno() in ready:
         keepers.serve_request()
     return any(descriptor in ready for descriptor in others)
 
 
-def _terminate(job: Allocation, keepers: Keepers, pipes: OutputPipes, script_pid: int, elapsed_s: float) -> int:
+def _terminate(job: Allocation, keepers: Keepers, script_pid: int, elapsed_s: float) -> int:
     """Ask all processes to end, and wait for them; the agent kills them after the grace period."""
     text = f"{script.begin_cancelled_line(job)} {time.strftime('%Y-%m-%dT%H:%M:%S')}"
     if job.request.limit_s > 0 and abs(elapsed_s - job.request.limit_s) < script.LIMIT_TOLERANCE_S:
@@ -153,14 +150,13 @@ def _terminate(job: Allocation, keepers: Keepers, pipes: OutputPipes, script_pid
     try:
         os.close(sandbox.open_output(sandbox.path_of(sandbox.STOP_MARK), appends=True))
         if script_pid:  # the other nodes are also stopped when the job completes
-            pipes.copy_rest()
             print(f"{text} ***", file=sys.stderr, flush=True)
     finally:  # also if the disk is full
         for number in (signal.SIGCONT, signal.SIGTERM):
             _signal_session(script_pid, number)
             sandbox.signal_steps(number)
         while _signal_session(script_pid, 0) or sandbox.signal_steps(0):
-            _wait(keepers, pipes, [], POLL_INTERVAL_S)  # the script's trap may start a step
+            _wait(keepers, [], POLL_INTERVAL_S)  # the script's trap may start a step
 
     deadline_s = time.monotonic() + LAST_OUTPUT_S
     while keepers.reap() and time.monotonic() < deadline_s:
@@ -172,17 +168,17 @@ def _terminate(job: Allocation, keepers: Keepers, pipes: OutputPipes, script_pid
     return wait_status
 
 
-def _supervise(job: Allocation, keepers: Keepers, pipes: OutputPipes, control: int, script_pid: int) -> int:
+def _supervise(job: Allocation, keepers: Keepers, control: int, script_pid: int) -> int:
     """Carry out the bytes of the FIFO until the job ends here, and return the script's wait status."""
     started_s = time.monotonic()
     while True:
-        if not _wait(keepers, pipes, [control], None):
+        if not _wait(keepers, [control], None):
             continue
 
         keepers.reap()
         request = os.read(control, 1)[0]
         if request == signal.SIGTERM:
-            return _terminate(job, keepers, pipes, script_pid, time.monotonic() - started_s)
+            return _terminate(job, keepers, script_pid, time.monotonic() - started_s)
 
         if request == signal.SIGCHLD and script_pid:
             ended_pid, wait_status = os.waitpid(script_pid, os.WNOHANG)
@@ -222,7 +218,6 @@ def main() -> int:
     """Run the job on this node. Returns the script's exit status, or dies by its signal."""
     job = Allocation.of(os.environ)
     keepers = Keepers()
-    pipes = OutputPipes()
     control = sandbox.listen("control", (*FORWARDED, signal.SIGCHLD, signal.SIGWINCH))
     write_commands(sandbox.path_of("bin"))
 
@@ -231,11 +226,9 @@ def main() -> int:
     elif job.request.is_attended:
         script_pid = _await_srun()
     else:
-        script_pid = _start_script(job, pipes)
+        script_pid = _start_script(job)
 
-    status = os.waitstatus_to_exitcode(_supervise(job, keepers, pipes, control, script_pid))
-    if (loss := pipes.finish()) and not status:
-        raise MesosActorError(f"some of the job's output is lost: {loss}")
+    status = os.waitstatus_to_exitcode(_supervise(job, keepers, control, script_pid))
     if status < 0:
         _die_by_signal(-status)
     return status

@@ -152,9 +152,8 @@ class _LogReader:
     async def _read(self, entry: ListingEntry, run: TaskAttempt, offset_bytes: int) -> Message | None:
         container_id = ContainerId(run.container_id)
         agent_id = AgentId(run.agent_id)
-        request = ReadFile(
-            container_id, entry.job.framework_id, STEP_LOG, offset_bytes, PIECE_BYTES, new_id(), agent_id=agent_id
-        )
+        framework_id = entry.job.earlier_containers.get(container_id, entry.job.framework_id)
+        request = ReadFile(container_id, framework_id, STEP_LOG, offset_bytes, PIECE_BYTES, new_id(), agent_id=agent_id)
 
         agent = self._agents.get(agent_id)
         if agent is None:

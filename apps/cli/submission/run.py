@@ -57,6 +57,7 @@ from mesos_actor.protocol.messages.containers import STREAMS
 from mesos_actor.protocol.messages.values import OutputFile, OutputLimit, Status
 from mesos_actor.protocol.passed_variables import left_at_home_note
 from mesos_actor.protocol.task_state import Notice, Reason
+from mesos_actor.protocol.validation.output_limit import MAX_FILE_BYTES
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.progress import Activity, activity
@@ -177,8 +178,8 @@ class Foreground(InstanceScheduler):
         if self._has_one_output():
             joined = OutputFile(("stdout", "stderr"), "/", name="", marker="", receipt="")
             self.group.command = replace(self.group.command, output_files=(joined,))
-        if self._is_pipe():
-            self.group.command = replace(self.group.command, output=OutputLimit(is_attached=True))
+        if not (self.task_spec.output or self.task_spec.terminal):
+            self.group.command = replace(self.group.command, output=self._output_limit())
 
     def _has_one_output(self) -> bool:
         """Whether both streams end in one place. The task then gets one file for both, which keeps their order."""
@@ -187,10 +188,15 @@ class Foreground(InstanceScheduler):
             return False
         return bool(name) or are_outputs_joined()
 
-    def _is_pipe(self) -> bool:
-        """Whether all output is read while the tasks run, and none may be lost. A terminal is no pipe."""
-        spec = self.task_spec
-        return self.follows and not (spec.output or spec.terminal or DISCARD in (spec.stdout, spec.stderr))
+    def _output_limit(self) -> OutputLimit:
+        """Return the limit under which no wanted output is lost. A task can wait for us, as at a pipe, only if we read
+        both streams while it runs."""
+        stdout, stderr = self.task_spec.stdout, self.task_spec.stderr
+        if stdout == DISCARD and stderr in ("", DISCARD):  # no result is wanted, and what is thrown away may be endless
+            return OutputLimit()
+        if self.follows and DISCARD not in (stdout, stderr):
+            return OutputLimit(is_attached=True)
+        return OutputLimit(file_bytes=MAX_FILE_BYTES)
 
     def wait_because(self, why: str) -> None:
         """Tell the user why nothing starts, unless that was said."""

@@ -83,6 +83,15 @@ def test_a_declared_log_stays_whole_while_the_other_is_rotated(cluster: Cluster)
     assert cluster.cli("files", "cp", job, "stderr", "cut").status == 1
 
 
+@pytest.mark.parametrize("options", [("--array", "0-64"), ("--array", "0", "--stderr", "/dev/null")])
+def test_run_loses_no_output_where_the_task_cannot_wait_for_it(cluster: Cluster, options: tuple[str, ...]) -> None:
+    # The pause gives the agent the time to rotate, which would leave a quarter of the disk to the stream.
+    script = 'test "$MESOS_ACTOR_INDEX" != 0 || { seq 200000; sleep 3; test ! -e .stdout.layout; }'
+    cluster.ok("run", *options, "--disk", "2MiB", "--stdout", "out/%a", "--shell", "--", script)
+
+    assert (cluster.directory / "out/0").read_text().split() == [str(n + 1) for n in range(200_000)]
+
+
 def test_reruns_keep_the_output_of_the_failed_attempts(cluster: Cluster) -> None:
     options = ("--name", "fit", "--stdout", "log", "--shell", "--")
     job = cluster.submit(*options, "echo first; exit 3")

@@ -8,6 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import stat
+from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
 
@@ -78,6 +81,39 @@ def hand_over(volume: BoundVolume, sandbox: str, owner: tuple[int, int] | None) 
     return path
 
 
+def adopt_files(volume: BoundVolume, sandbox: str, owner: tuple[int, int] | None) -> None:
+    """Give root's files to `owner`, if a task that ran as root had the volume last. Call this before `hand_over`, whose
+    change of the directory's owner marks the work as done. Blocks. Raises InvalidInput."""
+    path = hand_over(volume, sandbox, None)
+    if owner is None or owner[0] == 0 or volume.shared or volume.borrowed or volume.read_only:
+        return
+
+    try:
+        top = path.stat()
+        if top.st_uid != 0:
+            return
+
+        # A file with a further name outside the volume is not the volume's to give away.
+        links = Counter(about.st_ino for _, _, about in _files_of_root(path, top.st_dev))
+        for directory, name, about in _files_of_root(path, top.st_dev):
+            if stat.S_ISDIR(about.st_mode) or links[about.st_ino] == about.st_nlink:
+                os.chown(name, *owner, dir_fd=directory, follow_symlinks=False)
+    except OSError as error:
+        raise InvalidInput(f"volume: cannot give the files in {path} to the task's user: {error.strerror}") from None
+
+
+def _files_of_root(top: Path, device: int) -> Iterator[tuple[int, str, os.stat_result]]:
+    """Yield the open directory, name and status of each entry that root owns, but no device and nothing mounted."""
+    for _, folders, files, directory in os.fwalk(top):
+        for name in (*folders, *files):
+            about = os.stat(name, dir_fd=directory, follow_symlinks=False)
+            if about.st_dev != device:
+                with contextlib.suppress(ValueError):
+                    folders.remove(name)
+            elif about.st_uid == 0 and not (stat.S_ISBLK(about.st_mode) or stat.S_ISCHR(about.st_mode)):
+                yield directory, name, about
+
+
 def _is_new(directory: Path) -> bool:
     """Whether a volume is as the agent has created it."""
     return directory.stat().st_uid == os.geteuid() and not has_entries(directory)
@@ -111,6 +147,8 @@ def prepare_checkpoint(launch: LaunchContainer, sandbox: str) -> None:
 def link_volumes(launch: LaunchContainer, sandbox: str) -> None:
     """Link the volumes of a container without an image into its sandbox, for its user. Raises InvalidInput, OSError."""
     for volume in launch.volumes:
+        if launch.is_of_a_team:
+            adopt_files(volume, sandbox, sandbox_owner(sandbox))
         source = hand_over(volume, sandbox, sandbox_owner(sandbox))
         link = Path(sandbox, directory_name("path", volume.path))
         link.unlink(missing_ok=True)  # left by an agent that died before the launch

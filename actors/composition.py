@@ -34,6 +34,7 @@ Event = Literal[
     "committed",  # the `Command` and the records that it changed, before its `@after_commit`
     "access_changed",
     "users_added",  # perhaps: after an invitation, or a change of the keys in files
+    "upgrade_finished",
     "framework_loaded",  # each live `FrameworkEntry`, oldest first, after `term_began`
     "framework_changed",  # the `FrameworkEntry`, after the handler in which it has subscribed, ended, or been woken
     "link_lost",  # the `Node` of a process that is no longer connected

@@ -55,6 +55,8 @@ AGENT_USER = ":agent"
 """The entry in an access rule's users that stands for the user of the agent's own process. No Unix user can have this
 name.
 """
+ROOT_USERS = frozenset(("root", "0", AGENT_USER))
+"""The entries in an access rule's users that may mean root."""
 OWN_USER = ":own"
 """The entry in an access rule's users that stands for the Unix user with each principal's own name, if that is a
 person's account.
@@ -189,7 +191,7 @@ class Access:
 
     def may_be_root(self, principal: str) -> bool:
         """Whether some tasks of `principal` may run as root, or as whoever runs an agent."""
-        return any(self.may_run_as(principal, user) for user in ("root", "0", AGENT_USER))
+        return any(self.may_run_as(principal, user) for user in ROOT_USERS)
 
     def users_in_role(self, role: str) -> tuple[str, ...]:
         """The Unix users, other than the agent's own, that the table gives to the members of `role`."""

@@ -43,7 +43,7 @@ from mesos_actor.protocol.messages.agents import (
     ShutdownFramework,
 )
 from mesos_actor.protocol.messages.clients import MarkAgentGone
-from mesos_actor.protocol.messages.health import DISK_HANGS, LAUNCHER, OBSTACLES, has_lasted_too_long
+from mesos_actor.protocol.messages.health import DISK_HANGS, LAUNCHER, has_lasted_too_long
 from mesos_actor.protocol.messages.registry import (
     AgentRecord,
     Committed,
@@ -400,9 +400,7 @@ class AgentFailures(TermPart):
         """Update an agent's conditions. Its resources are not offered while a condition blocks launches."""
         was_healthy = entry.healthy
         entry.conditions = bounded(conditions)
-        self.cluster.impaired.discard(entry.agent_id)
-        if any(map(entry.has_condition, OBSTACLES)):
-            self.cluster.impaired.add(entry.agent_id)
+        self.cluster.update_impaired(entry)
         self.cluster.changes.note(("agent", entry.agent_id))
         if entry.healthy == was_healthy:
             return

@@ -54,5 +54,6 @@ class Upgrades(TermPart):
             if agent.connected:
                 self.failures.ping_now(ctx, agent)
 
+        self.composition.emit("upgrade_finished", ctx)
         ctx.log("upgrade_finished", release=self.cluster.finished_release, principal=operation.principal)
         self.registry.answer_done(ctx, operation)

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.inspection.queries import View
-from mesos_actor.actors.master_parts.problems.problem import Problem, command, counted, named
+from mesos_actor.actors.master_parts.problems.problem import Problem, command, counted, named, quoted
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
+from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, ROOT_USERS, Access
+from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.messages.history import DAY_US
+from mesos_actor.protocol.new_teams import own_team
+from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX
 
 RENEWAL_GRACE_US = 7 * DAY_US
 """The time after a key's expiry before that is a problem. Its holder may just not have needed a new key yet."""
@@ -29,7 +35,7 @@ def of_root_users(view: View) -> Iterator[Problem]:
 
     account = "root"
     text = f"The tasks of {named(names)} can change any file on {counted(root_hosts, 'host')}."
-    remedy = "Create a Unix user for each team on the hosts, and allow the team no other Unix user."
+    remedy, line = _remedy_for_root(view, names)
     if not root_hosts:
         account = "the agents' user"
         hosts = counted(len(cluster.agents), "host")
@@ -41,9 +47,43 @@ def of_root_users(view: View) -> Iterator[Problem]:
         title=f"{counted(len(names), 'user')} can run tasks as {account}",
         text=text,
         remedy=remedy,
-        command=command("access", "set", "@TEAM", "--members", names[0], "--roles", "TEAM", "--users", "TEAM"),
+        command=line,
         count=len(names),
     )
+
+
+def _remedy_for_root(view: View, names: Sequence[str]) -> tuple[str, str]:
+    """Return the remedy and the command for the first rule that lets one of `names` run tasks as root."""
+    access = view.cluster.access
+    if not access.enforced:
+        return "Finish the upgrade, which gives each user a team with its own Unix user.", command("finish-upgrade")
+
+    rule = next(
+        rule
+        for rule in access.table.rules
+        if not ROOT_USERS.isdisjoint(rule.users) and not {rule.name, *rule.members}.isdisjoint(names)
+    )
+    name = rule.name.removeprefix(GROUP_PREFIX)
+    accounts = {user.removeprefix(ACCOUNT_PREFIX) for other in access.table.rules for user in other.users}
+    users = tuple(user for user in rule.users if user not in ROOT_USERS) or own_team(name, accounts).users
+    words = ("access", "set", rule.name, "--users", ",".join(users))
+
+    rules = tuple(replace(rule, users=users) if other is rule else other for other in access.table.rules)
+    after = Access(replace(access.table, rules=rules))
+    jobs = []
+    for framework in view.cluster.frameworks.values():
+        info = replace(framework.info, user=framework.info.user or AGENT_USER)
+        if after.framework_error(info.principal, info) and not access.framework_error(info.principal, info):
+            jobs.append(f"{quoted(info.name)} (job {id_number(framework.framework_id)})")
+
+    remedy = f"The rule {rule.name} allows that; this command takes it away, and keeps the rule's roles."
+    if not jobs:
+        return remedy, command(*words)
+    remedy += (
+        f" {counted(len(jobs), 'job needs', 'jobs need')} that account, and can then start no more tasks: "
+        f"{named(jobs)}. Let each end first, or have its owner remove it and submit it again; its volumes stay."
+    )
+    return remedy, command(*words, "--force")
 
 
 def of_expired_users(view: View) -> Iterator[Problem]:

@@ -73,6 +73,7 @@ from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.priorities import EXCLUSIVE_LABEL
 from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
+from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX
 
 MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
@@ -181,7 +182,7 @@ class ClusterState:
         #: agents whose latest tasks failed quickly, and the frameworks to which each is not offered for that reason
         self.suspects: dict[AgentId, Suspect] = {}
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
-        #: the agents with one of the conditions in OBSTACLES
+        #: the agents that cannot start some frameworks' tasks (`find_obstacle`)
         self.impaired: set[AgentId] = set()
         self.speeds = HostSpeeds()
         #: the condition, HOST_STOPS, LAUNCHER or DISK_HANGS, with which an agent's last absence began in this term
@@ -206,6 +207,7 @@ class ClusterState:
         entry.info = record.info
         entry.key_id = record.key_id
         entry.admitted_us = record.since_us
+        self.update_impaired(entry)
         self.host_kinds.put(entry.agent_id, entry.info)
         self.scheduling.describe_host(HostSpec.of(entry.agent_id, entry.info))
         if entry.info.ephemeral:
@@ -221,16 +223,25 @@ class ClusterState:
         return self.find_obstacle(framework_id, agent_id)
 
     def find_obstacle(self, framework_id: FrameworkId, agent_id: AgentId) -> str:
-        """Return the text of one of the agent's OBSTACLES that concerns the framework's tasks; empty if none does."""
+        """Return why the agent cannot start the framework's tasks, such as one of its OBSTACLES; empty if it can."""
         framework = self.frameworks.get(framework_id) if agent_id in self.impaired else None
         if framework is None:
             return ""
 
         agent = self.agents[agent_id]
+        if _lacks_team_accounts(agent) and framework.info.user.startswith(ACCOUNT_PREFIX):
+            return f"the host needs mesos-actor 0.8 for the Unix user {framework.info.user}"
         for kind, image_types in framework.obstacles.items():
             if agent.has_condition(kind) and agent.image_types in image_types:
                 return OBSTACLES[kind]
         return ""
+
+    def update_impaired(self, entry: AgentEntry) -> None:
+        """Follow a change of the agent's conditions or release."""
+        if _lacks_team_accounts(entry) or any(map(entry.has_condition, OBSTACLES)):
+            self.impaired.add(entry.agent_id)
+        else:
+            self.impaired.discard(entry.agent_id)
 
     def any_agent(self, agent_id: AgentId) -> AgentEntry | AgentRecord | None:
         """Return the agent in any state, or None if it is unknown."""
@@ -704,6 +715,10 @@ class ClusterState:
             self._count_executor(framework, entry, -1)
             self.changes.note(("executor", agent.agent_id, framework, executor))
         return entry
+
+
+def _lacks_team_accounts(agent: AgentEntry) -> bool:
+    return agent.info.agent_release < releases.Release(0, 8)
 
 
 def _discard(index: dict[K, dict[V, None]], key: K, value: V) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 
+from mesos_actor.protocol.access import DEFAULT_ROLE
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.registry import SecretRecord
@@ -82,15 +83,19 @@ class SecretStore:
         for name in (name for name in names if name not in found):
             record = self._find(role, name)
             if record is None:
-                return (
-                    f"Role {role!r} has no secret {name!r}; create it: {command('secret', 'set', name, '--role', role)}"
-                )
+                return self._missing_text(role, name)
             if (data := self.unseal(record)) is None:
                 return f"Secret {record.path!r} was encrypted with a key that this master does not have; set it again"
             if len(data) + sum(len(secret.data) for secret in found.values()) > MAX_LAUNCH_BYTES:
                 return f"The tasks of this launch have over {MAX_LAUNCH_BYTES} bytes of secrets; launch fewer at once"
             found[name] = SecretValue(name, data)
         return None
+
+    def _missing_text(self, role: str, name: str) -> str:
+        cause = f"Role {role!r} has no secret {name!r}"
+        if f"{DEFAULT_ROLE}/{name}" in self.records:  # everybody may list that role's secrets
+            cause += f", and that of the role {DEFAULT_ROLE!r} serves only jobs in that role"
+        return f"{cause}; create it: {command('secret', 'set', name, '--role', role)}"
 
 
 def _derived(cluster_key: bytes) -> bytes:

@@ -25,6 +25,7 @@ from mesos_actor.features.jobs.specs.front_ends import SERVICE
 from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.former_volumes import FORMER_VOLUME_QUERY
 from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.validation.mounts import missing_volume_error
 from mesos_actor.runtime.connection import Connection
@@ -45,6 +46,7 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
         if not _running(cluster, service.spec):
             with located(source, service.number):
                 service.spec.check_names()
+            _check_former_volumes(cluster, service.spec)
 
     # All are admitted first, so that a folder that is too large or a denied tag stops the file before any change.
     services = [_admit(cluster, service, dry_run) for service in services]
@@ -123,6 +125,26 @@ def _with_role(cluster: Connection, service: Definition, role: str) -> Definitio
     is_role_chosen = "role" in service.data or role != "*" or data["role"] != service.spec.role
     jobs.check_name_in_other_roles(cluster, "service", service.spec.name, data["role"], is_role_chosen=is_role_chosen)
     return service._replace(data=data, spec=service_spec(data))
+
+
+def _check_former_volumes(cluster: Connection, spec: ServiceSpec) -> None:
+    """Raise InvalidInput if a new service would get an empty volume, because its data is in the role of its name, which
+    its owner may no longer use."""
+    if not spec.volumes or spec.role == spec.name:
+        return
+
+    for volume in spec.volumes:
+        match = {"service": spec.name, "role": spec.role, "prefix": f"{spec.name}.{volume.name}."}
+        try:
+            rows = cluster.query(FORMER_VOLUME_QUERY, match)
+        except InvalidInput:  # a leader of 0.7 does not know the query
+            return
+        if rows:
+            raise InvalidInput(
+                f"{spec.name} would start on an empty volume in the role {spec.role!r}: its volume "
+                f"{rows[0]['volume_id']} is in the role {spec.name!r}, which you may not use. To go on with that data, "
+                f"ask an operator to add {spec.name!r} to your team's `roles`; to start empty, rename the volume"
+            )
 
 
 def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec.structs import replace
 
+from mesos_actor.actors.master_parts.problems.problem import named
 from mesos_actor.features.job_client.shell.access_warnings import (
     find_losses,
     find_orphans,
@@ -134,7 +135,12 @@ def _check_account_is_free(table: AccessTable, team: AccessRule) -> None:
 def _add_rules(cluster: Connection, before: Teams, rules: Iterable[AccessRule], user: str, force: bool) -> None:
     """Add `rules`, and turn the access table on."""
     table = changed_table(before.table, rules, (), enforced=True)
-    require_consent(find_orphans(cluster, Access(before.table), Access(table)), is_given=force)
+    losses = find_orphans(cluster, Access(before.table), Access(table))
+    other_way = ""
+    if not before.table.enforced and (earlier := sorted(ask_key_holders(cluster) - people_in(before.table) - TRUSTED)):
+        losses.append(f"this turns the access table on, so {named(earlier)} would lose all earlier roles")
+        other_way = f"To give each user a team first, run: {command('finish-upgrade')}"
+    require_consent(losses, is_given=force, other_way=other_way)
     cluster.request(teams_request(before, replace(before, table=table)))
 
     if not before.table.enforced:

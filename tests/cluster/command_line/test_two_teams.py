@@ -45,6 +45,29 @@ def test_a_guest_gets_a_shared_account_only_by_its_name(cluster: Cluster) -> Non
     assert "1 user can run tasks as" in cluster.cli("status").out
     assert "is for a new team" in cluster.cli("invite", "user", "friend", "--users", "daemon").err
 
+    remedy = "mesos-actor access set @friend --users mesos-team-friend"
+    assert remedy in cluster.cli("status").out
+    cluster.ok(*remedy.split()[1:])
+    assert "can run tasks as" not in cluster.cli("status").out
+
+
+def test_a_service_does_not_start_empty_beside_its_volume_in_a_lost_role(cluster: Cluster) -> None:
+    ann = invite(cluster, "ann", "--users", ":agent")
+    cluster.ok("access", "set", "@ann", "--roles", "ann,db")
+    keys = 'shell = "echo x >>data/f; wc -l <data/f; exec sleep 999"\ncpus = 0.1\nvolume = { name = "data", size = 8 }'
+    file = cluster.write_file("db.toml", f'name = "db"\n{keys}')
+    assert cluster.cli("apply", "--wait", file, env=ann).status == 0
+    until(lambda: cluster.cli("logs", "db", env=ann).out == "1\n", "the first line is written")
+    cluster.ok("service", "remove", "db")
+    until(lambda: cluster.cli("access", "set", "@ann", "--roles", "ann").status == 0, "the service has ended")
+
+    refused = cluster.cli("apply", file, env=ann)
+    assert refused.status != 0 and "its volume db.data.0 is in the role 'db'" in refused.err
+
+    cluster.ok("access", "set", "@ann", "--roles", "ann,db")
+    assert cluster.cli("apply", "--wait", file, env=ann).status == 0
+    until(lambda: cluster.cli("logs", "db", env=ann).out == "2\n", "the first line is still there")
+
 
 def test_a_guests_own_team_has_nobodys_role_and_yields_to_a_shared_team(cluster: Cluster) -> None:
     cluster.ok("access", "set", "@lab", "--members", "carol", "--roles", "lab", "--users", UNIX_USER)

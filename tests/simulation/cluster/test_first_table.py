@@ -2,20 +2,39 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Generator
+from contextlib import contextmanager
+from typing import Any
+
 import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.access import first_table, invitations
 from mesos_actor.actors.master_parts.state.key_table import KeyFiles
-from mesos_actor.protocol.ids import OperationId, Principal
+from mesos_actor.protocol import releases
+from mesos_actor.protocol.former_volumes import FORMER_VOLUME_QUERY
+from mesos_actor.protocol.ids import OperationId, Principal, Role
 from mesos_actor.protocol.keys import key_id, secret_digest
-from mesos_actor.protocol.messages.access import ChangeAccess, Invite, Join, RevokeKeys, SetHttpSecret
+from mesos_actor.protocol.messages.access import (
+    ChangeAccess,
+    Invite,
+    Join,
+    PutSecret,
+    RevokeKeys,
+    SecretValue,
+    SetHttpSecret,
+)
+from mesos_actor.protocol.messages.clients import FinishUpgrade, Query
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.new_teams import new_team
+from mesos_actor.protocol.releases import Release
 from mesos_actor.testing import SimCluster, cluster
-from tests.features.jobs.job_cluster import submit
-from tests.simulation.cluster.team_scene import admit, ask, rows
+from tests.features.jobs.job_cluster import cancel, outcome, submit
+from tests.simulation.cluster.team_scene import RESOURCES, admit, ask, rows
 
 TASK = {"name": "t", "command": ["sleep", "5"], "cpus": 0.1}
+SERVICE = {"command": ["sleep", "900"], "cpus": 0.1, "volume": {"name": "data", "size": 8}}
 
 
 def invitation(user: str) -> Invite:
@@ -53,8 +72,9 @@ def test_a_key_in_a_file_turns_the_table_on() -> None:
     assert sim.leader.cluster.access.users_of("nina") == ("mesos-team-nina",)
 
 
-def test_a_stored_cluster_gives_each_user_a_team_and_keeps_its_jobs_going(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim = cluster(agents=1)
+@contextmanager
+def users_without_table(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> Generator[None]:
+    """Let ann and bob join and work as under 0.7."""
     with monkeypatch.context() as earlier_release:
         earlier_release.setattr(invitations, "NEEDS_TABLE", None)
         earlier_release.setattr(first_table, "users_of", lambda *_: [])
@@ -62,6 +82,94 @@ def test_a_stored_cluster_gives_each_user_a_team_and_keeps_its_jobs_going(monkey
             assert ask(sim, "cluster", invitation(user)).ok
             join = Join(OperationId("join"), user.ljust(40, "k"), "laptop")
             assert ask(sim, f"invited:{key_id(invitation(user).public)}", join).ok
+        yield
+
+
+def record_launches(sim: SimCluster) -> list[tuple[str, LaunchContainer]]:
+    launches: list[tuple[str, LaunchContainer]] = []
+    sim.world.listen(LaunchContainer, lambda host, launch: launches.append((host, launch)))
+    return launches
+
+
+def root_problem(sim: SimCluster) -> Any:
+    return next((row for row in rows(sim, "cluster", "problems") if row["kind"] == "users-run-as-root"), None)
+
+
+def test_users_go_on_working_on_old_hosts_until_the_upgrade_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(releases, "THIS", Release(0, 7))
+        sim = cluster(agents=0)
+        sim.add_agent(settings={"version": "0.7.0"})
+        with users_without_table(sim, monkeypatch):
+            sim.run(3)
+    restart_master(sim)
+
+    assert outcome(sim, submit(sim, "batch", {"name": "during", "task": [TASK]}, "ann")).startswith("finished")
+    assert root_problem(sim)["command"] == "mesos-actor finish-upgrade"
+
+    assert ask(sim, "cluster", FinishUpgrade(OperationId("finish"), str(releases.THIS))).ok
+    sim.run(1)
+    assert sim.leader.cluster.access.users_of("ann") == ("mesos-team-ann",)
+
+
+def test_a_teams_account_waits_for_a_host_that_knows_it() -> None:
+    sim = cluster(agents=0)
+    sim.add_agent(settings={"version": "0.7.0"})
+    sim.run(3)
+    assert ask(sim, "cluster", ChangeAccess(OperationId("team"), (new_team("ads", "ann"),))).ok
+    launches = record_launches(sim)
+
+    job = submit(sim, "batch", {"name": "b", "role": "ads", "task": [TASK | {"instances": 8}]}, "ann")
+    sim.run(30)
+    why = ask(sim, "ann", Query(OperationId("why"), "why", {"framework_id": job}))
+    assert "needs mesos-actor 0.8 for the Unix user mesos-team-ads" in str(why.rows)
+
+    sim.add_agent()
+    assert outcome(sim, job).startswith("finished")
+    assert {host for host, _ in launches} == {"agent1"}
+
+
+def test_users_keep_their_secrets_and_volumes_and_get_no_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = cluster(agents=1, resources=RESOURCES)
+    with users_without_table(sim, monkeypatch):
+        for user, role, name in (("ann", "*", "pw"), ("ann", "prod", "token"), ("cluster", "bob", "private")):
+            put = PutSecret(OperationId(name), Role(role), SecretValue(name, f"the value of {name}".encode()))
+            assert ask(sim, user, put).ok
+        for user, name in (("ann", "db"), ("cluster", "wiki")):
+            service = submit(sim, "service", {**SERVICE, "name": name, "role": name}, user)
+            sim.run(10)
+            cancel(sim, service)
+            sim.run(10)
+    sim.until(lambda: not sim.leader.cluster.frameworks)
+    with monkeypatch.context() as unfinished:  # the hosts report their volumes before an operator finishes
+        unfinished.setattr(first_table, "users_of", lambda *_: [])
+        restart_master(sim)
+    sim.leader.cluster.finished_release = "0.7"
+    assert ask(sim, "cluster", FinishUpgrade(OperationId("finish"), str(releases.THIS))).ok
+    sim.run(1)
+
+    access = sim.leader.cluster.access
+    assert access.grant("ann").roles == ("ann", "db", "prod")
+    assert access.default_role("ann", "db") == "db"
+    assert not any(access.may_use_role("bob", role) for role in ("bob", "db", "prod", "wiki"))
+
+    store = sim.leader.cluster.secrets
+    found: dict[str, SecretValue] = {}
+    assert store.resolve("ann", ["pw"], found) is None and found["pw"].data == b"the value of pw"
+    assert "that of the role '*' serves only" in str(store.resolve(access.default_role("bob"), ["pw"], {}))
+
+    def missed(service: str) -> list[str]:
+        match = {"service": service, "role": access.default_role("bob"), "prefix": f"{service}.data."}
+        answer = ask(sim, "bob", Query(OperationId("q"), FORMER_VOLUME_QUERY, match))
+        return [json.loads(row)["volume_id"] for row in answer.rows]
+
+    assert missed("wiki") == ["wiki.data.0"]
+    assert missed("db") == missed("new") == []  # another team's volumes are no concern of bob's
+
+
+def test_a_stored_cluster_gives_each_user_a_team_and_keeps_its_jobs_going(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = cluster(agents=1)
+    with users_without_table(sim, monkeypatch):
         scraper = SetHttpSecret(OperationId("secret"), secret_digest("s"), Principal("prometheus"), "http", 0)
         assert ask(sim, "cluster", scraper).ok
         stored = submit(sim, "batch", {"name": "old", "task": [TASK | {"instances": 50, "max_running": 1}]}, "ann")
@@ -78,3 +186,7 @@ def test_a_stored_cluster_gives_each_user_a_team_and_keeps_its_jobs_going(monkey
     assert users == {stored: "", new["ann"]: "mesos-team-ann", new["bob"]: "mesos-team-bob"}
     assert [row["name"] for row in rows(sim, "bob", "frameworks")] == ["of-bob"]
     assert len(rows(sim, "prometheus", "frameworks")) == 3
+
+    problem = root_problem(sim)
+    assert "The rule ann allows" in problem["remedy"] and "old (job 0)" in problem["remedy"]
+    assert problem["command"] == "mesos-actor access set ann --users mesos-team-ann --force"

@@ -194,6 +194,9 @@ class Checkpoints:
     def _keys_being_read(self) -> set[str]:
         return {step.part.key for step in self._copies.values() if step.is_source}
 
+    def _busy_keys(self) -> set[str]:
+        return self._keys_in_use() | self._keys_being_read() | {key for key, _ in self._held}
+
     # -- launches
 
     def launch(self, ctx: Context, run: TaskRun, launch: LaunchContainer) -> None:
@@ -341,7 +344,7 @@ class Checkpoints:
         for launch in message.launches:
             self._take_launch_step(ctx, launch)
 
-        busy = self._keys_in_use() | self._keys_being_read() | {key for key, _ in self._held}
+        busy = self._busy_keys()
         for part in message.superseded:
             if part.key not in busy and part in self._record_of(part.key).parts:
                 self._add_scratch(ctx, part.key, part.version)
@@ -392,6 +395,20 @@ class Checkpoints:
             self._transfers[report.move_id] = report
 
     # -- deleting and reporting
+
+    def parts_of(self, job: FrameworkId) -> list[HeldPart]:
+        return [part for part in self._parts() if part.writer.framework_id == job]
+
+    def delete_job(self, ctx: Context, job: FrameworkId) -> int:
+        """Give up those of a job's parts that are not in use, and return their number."""
+        busy = self._busy_keys()
+        unused = [part for part in self.parts_of(job) if part.key not in busy]
+        for part in unused:
+            self._add_scratch(ctx, part.key, part.version)
+        if unused:
+            self.evacuation = None
+            self.tend(ctx)
+        return len(unused)
 
     def _expire(self, ctx: Context, released: set[str]) -> None:
         """Note which parts no job needs, and give up those whose time is over."""

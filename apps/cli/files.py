@@ -118,15 +118,16 @@ def delete(
 ) -> None:
     """Delete an ended job's files in the cluster, also unfetched ones.
 
-    This deletes the sandboxes of the job and its reruns, with their logs, and the results that the masters have saved.
-    Volumes and fetched files stay. Only the job's owner and an operator may.
+    This deletes the sandboxes of the job and its reruns, with their logs, their checkpoints, and the results that the
+    masters have saved. Volumes and fetched files stay. Only the job's owner and an operator may.
     """
     from mesos_actor.actors.master_parts.problems.problem import counted
     from mesos_actor.features.job_client.shell.deleting import delete_files
 
     deleted = cluster.call(lambda client: delete_files(client, job))
     tasks = counted(deleted.on_hosts, "task")
-    print(f"deleted the files of {tasks} on hosts, and of {deleted.on_masters:,} on the masters")
+    checkpoints = f"{counted(deleted.checkpoints, 'checkpoint')} and " if deleted.checkpoints else ""
+    print(f"deleted {checkpoints}the files of {tasks} on hosts, and of {deleted.on_masters:,} on the masters")
 
 
 files = Subcommands(

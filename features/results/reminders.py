@@ -19,7 +19,7 @@ from mesos_actor.actors.master_parts.inspection.problem_source import ProblemSou
 from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.actors.master_parts.problems.problem import Problem, command, counted, named
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
-from mesos_actor.features.results.rights import delete_refusal, may_delete
+from mesos_actor.features.results.rights import delete_refusal, may_delete, may_delete_checkpoint
 from mesos_actor.features.results.workdirs import RESULTS
 from mesos_actor.protocol.access import first_role
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, id_number
@@ -59,6 +59,7 @@ class Reminders(ProblemSource):
         self._cluster = term.cluster
         self._access = term.cluster.access
         self._tables = term.tables
+        self._checkpoints = term.checkpoints
         self._reports: dict[AgentId, ReportResults] = {}
         self._old_saved: tuple[JobResults, ...] = ()
 
@@ -126,15 +127,20 @@ class Reminders(ProblemSource):
             ctx.send(question.client, FetchNoted(question.operation_id))
             return
 
-        agents = tuple(
+        agents = [
             name
             for name, report in self._reports.items()
             for results in (*report.old, *report.lost)
             if results.framework_id == job and self._access.may_see(question.principal, results.owner)
+        ]
+        agents += (  # a drain may have copied a checkpoint to a host on which the job has never run
+            holding.agent_id
+            for holding in self._checkpoints.holdings_of_job(job)
+            if may_delete_checkpoint(self._access, question.principal, holding.part.writer)
         )
         problem = f"{counted(message.silent_masters, 'master')} did not answer" if message.silent_masters else ""
         tasks = sum(results.tasks for results in message.jobs)
-        ctx.send(question.client, ResultsDeleted(question.operation_id, tasks, problem, agents))
+        ctx.send(question.client, ResultsDeleted(question.operation_id, tasks, problem, tuple(dict.fromkeys(agents))))
 
     # -- what `status` says
 

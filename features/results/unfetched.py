@@ -15,7 +15,7 @@ from mesos_actor.actors.agent import Agent
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX
 from mesos_actor.actors.agent_parts.workload import UNKNOWN
 from mesos_actor.actors.composition import on_event
-from mesos_actor.features.results.rights import delete_refusal, may_delete
+from mesos_actor.features.results.rights import delete_refusal, may_delete, may_delete_checkpoint
 from mesos_actor.features.results.saver import Saver
 from mesos_actor.features.results.upload import Sandbox
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId
@@ -111,10 +111,16 @@ class UnfetchedResults:
         job = message.framework_id
         # The agent forgets a job's owner with the job's last sandbox.
         owner = self._losses[job].results.owner if job in self._losses else workload.sandbox_owner(job)
-        is_known = owner is not UNKNOWN
-        if not (is_known or job in self._saver.jobs() or workload.access.has(ctx.principal, "all")):
+        rights = [
+            may_delete_checkpoint(workload.access, ctx.principal, part.writer)
+            for part in self._agent.checkpoints.parts_of(job)
+        ]
+        if owner is not UNKNOWN or job in self._saver.jobs() or workload.access.has(ctx.principal, "all"):
+            rights.append(may_delete(workload.access, ctx.principal, owner))
+
+        if not rights:
             ctx.send(sender, ResultsDeleted(message.operation_id))
-        elif not may_delete(workload.access, ctx.principal, owner):
+        elif not all(rights):
             ctx.send(sender, delete_refusal(ctx.principal, message.operation_id))
         elif len(self._deletions) >= MAX_DELETIONS:
             text = f"the agent deletes the files of {MAX_DELETIONS} jobs already"
@@ -136,8 +142,12 @@ class UnfetchedResults:
             self._saver.forget_jobs(ctx, [job])
         self._forget_loss(ctx, job)
         self._report(ctx)
-        problem = f"{message.left:,} of its sandboxes are in use, or cannot be deleted" if message.left else ""
-        ctx.send(deletion.client, ResultsDeleted(deletion.request.operation_id, len(message.removed), problem))
+
+        checkpoints = self._agent.checkpoints.delete_job(ctx, job)
+        left = message.left + len(self._agent.checkpoints.parts_of(job))
+        problem = f"{left:,} of its sandboxes and checkpoints are in use, or cannot be deleted" if left else ""
+        answer = ResultsDeleted(deletion.request.operation_id, len(message.removed), problem, checkpoints=checkpoints)
+        ctx.send(deletion.client, answer)
 
 
 def _count_by_job(sandboxes: Iterable[Sandbox]) -> list[JobResults]:

@@ -72,8 +72,8 @@ class ReportResults(Message, frozen=True):
 
 
 class DeleteResults(Message, frozen=True):
-    """A client's request to an agent to delete a job's sandboxes, or to the leader to delete the job's saved results.
-    Answer: ResultsDeleted.
+    """A client's request to an agent to delete a job's sandboxes and checkpoints, or to the leader to delete the job's
+    saved results. Answer: ResultsDeleted.
     """
 
     operation_id: Id[OperationId]
@@ -89,7 +89,9 @@ class ResultsDeleted(Message, frozen=True):
     problem: Text = ""
     """Why some files may be left."""
     agents: Many[Id[AgentId]] = ()
-    """From the leader: the agents that have reported results of the job."""
+    """From the leader: the agents that have reported results or checkpoints of the job."""
+    checkpoints: int = 0
+    """The number of checkpoint folders that were deleted."""
 
 
 class AskSavedJobs(Message, frozen=True):

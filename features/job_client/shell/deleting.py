@@ -1,4 +1,4 @@
-"""Deletes a job's files in the cluster: its sandboxes on the hosts, and its saved results on the masters."""
+"""Deletes a job's files in the cluster: its sandboxes and checkpoints on hosts, and its results on the masters."""
 
 from __future__ import annotations
 
@@ -21,16 +21,18 @@ HOST_PATIENCE_S = 60.0
 
 
 class Deleted(NamedTuple):
-    """The numbers of tasks whose files were deleted."""
+    """The numbers of tasks whose files were deleted, and of deleted checkpoint folders."""
 
     on_hosts: int
     on_masters: int
+    checkpoints: int
 
 
 async def delete_files(client: Client, word: str) -> Deleted:
     """Delete the files of an ended job and of its reruns. Raises MesosActorError if some may be left, after the others
     are deleted."""
-    on_hosts = on_masters = 0
+    on_hosts: list[ResultsDeleted] = []
+    on_masters = 0
     problems: list[str] = []
     for framework_id, agent_ids in (await _find_hosts(client, word)).items():
         # The hosts go first, so that a drain does not save the files again.
@@ -46,7 +48,7 @@ async def delete_files(client: Client, word: str) -> Deleted:
         raise MesosActorError(
             f"some files may be left: {named(list(dict.fromkeys(problems)))}; repeat the command later"
         )
-    return Deleted(on_hosts, on_masters)
+    return Deleted(sum(host.tasks for host in on_hosts), on_masters, sum(host.checkpoints for host in on_hosts))
 
 
 async def _find_hosts(client: Client, word: str) -> dict[FrameworkId, set[AgentId]]:
@@ -70,13 +72,14 @@ async def _find_hosts(client: Client, word: str) -> dict[FrameworkId, set[AgentI
     return hosts
 
 
-async def _delete_on_hosts(client: Client, job: FrameworkId, agent_ids: set[AgentId], problems: list[str]) -> int:
-    """Return the number of deleted sandboxes, and add to `problems`. Raises InvalidInput if the user may not."""
+async def _delete_on_hosts(
+    client: Client, job: FrameworkId, agent_ids: set[AgentId], problems: list[str]
+) -> list[ResultsDeleted]:
+    """Return the hosts' answers, and add to `problems`. Raises InvalidInput if the user may not."""
     hosts = {row["agent_id"]: row for row in await read_hosts(client, agent_ids) if row["state"] != "gone"}
-    deleted = 0
+    deleted = []
 
     async def delete(agent_id: AgentId) -> None:
-        nonlocal deleted
         host = hosts[agent_id]
         request = DeleteResults(new_id(), job)
         answer = None
@@ -84,7 +87,7 @@ async def _delete_on_hosts(client: Client, job: FrameworkId, agent_ids: set[Agen
             answer = await client.ask(host["address"], request, request.operation_id, HOST_PATIENCE_S)
 
         if isinstance(answer, ResultsDeleted):
-            deleted += answer.tasks
+            deleted.append(answer)
             problem = answer.problem
         elif isinstance(answer, Refused) and answer.reason == "unauthorized":
             raise refusal_error(answer.reason, answer.text)

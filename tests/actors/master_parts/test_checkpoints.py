@@ -21,7 +21,9 @@ from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.judge.record import Process
 from mesos_actor.simulation.world.agent_ports import FakeTransfers
 from mesos_actor.testing import SimCluster, cluster
+from tests.features.history.old_cluster import team_cluster, type_command
 from tests.features.jobs.job_cluster import ask, cancel, data_of, instruct, outcome, rows, submit
+from tests.features.results.saved_files import until_gone
 from tests.simulation.cluster.drain_scene import drain, fail_over, load, uncordon
 
 pytestmark = pytest.mark.slow
@@ -313,6 +315,49 @@ def test_the_only_host_is_drained_but_not_removed(is_cancelled: bool) -> None:
     assert host["state"] == "active"
     assert host["mode"] == "drained"
     assert "the checkpoint of t.0: no other host can take it" in host["at_stake"]["results"]
+
+
+def cancelled_by_member() -> SimCluster:
+    sim = team_cluster()
+    assert type_command(sim, "submit --name train --checkpoint out -- sleep 9999").status == 0
+    await_start(sim, 1)
+    type_command(sim, "cancel train")
+    sim.run(5)
+    return sim
+
+
+def test_deleting_the_files_of_the_job_lets_its_host_go() -> None:
+    sim = cancelled_by_member()
+    drain_first_host(sim, mark_gone=True)
+    sim.run(20)
+
+    assert "deleted 1 checkpoint and the files of 1 task" in type_command(sim, "files delete train").text
+    until_gone(sim)
+
+
+@pytest.mark.parametrize(("user", "may"), [("ann", True), ("abe", False)])
+def test_only_its_owner_deletes_a_checkpoint_that_a_drain_has_moved(user: str, may: bool) -> None:
+    sim = cancelled_by_member()
+    staying = sim.add_agent()
+    sim.run(5)
+    drain_first_host(sim, mark_gone=True)
+    sim.until(lambda: len(sim.leader.cluster.agents) == 1, 120)
+    sim.run(5)
+
+    typed = type_command(sim, "files delete train", user)
+    sim.run(5)
+
+    assert ("deleted 1 checkpoint" in typed.text) == may
+    assert bool(list(staying.actor.checkpoints.directories())) != may
+
+
+def test_a_rerun_begins_anew_after_the_files_of_its_job_were_deleted() -> None:
+    sim = cancelled_by_member()
+    assert type_command(sim, "files delete train").status == 0
+
+    assert type_command(sim, "submit --again train").status == 0
+
+    await_start(sim)
 
 
 def test_the_instance_fails_at_once_if_its_checkpoint_has_gone_with_its_host() -> None:

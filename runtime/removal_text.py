@@ -6,6 +6,9 @@ import time
 
 from mesos_actor.protocol.messages.containers import REMOVED, Removal
 
+DELETED = "the job's owner or an operator has deleted the job's files"
+"""Why the files went that `files delete` has taken."""
+
 
 def utc_text(time_s: float) -> str:
     """Return a Unix time for a reader whose time zone is unknown."""
@@ -19,7 +22,7 @@ def removal_cause(removal: Removal) -> str:
 
     why = "the host's disk was full" if removal.is_for_room else "the host's time for files (gc_delay) was over"
     if removal.is_deleted:
-        why = "the job's owner or an operator has deleted the job's files"
+        why = DELETED
     return f"removed at {utc_text(removal.removed_s)}, because {why}"
 
 

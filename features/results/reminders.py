@@ -2,7 +2,7 @@
 among the saved ones.
 
 It stores nothing. Agents repeat their reports, and the masters' stores are asked from time to time. A master that has
-missed a fetch or a deletion keeps its copy, which `status` names when it is old.
+missed a fetch or a deletion learns of it from the others when it is asked.
 """
 
 from __future__ import annotations
@@ -105,14 +105,19 @@ class Reminders(ProblemSource):
         question = message.question
         if question.action == "find-old":
             self._old_saved = message.jobs
+        elif not question.is_authorized and self._is_allowed(question, message.jobs):
+            ctx.send(RESULTS, replace(question, is_authorized=True))
         elif question.is_authorized or not message.jobs:
             self._confirm(ctx, message)
-        elif self._is_allowed(question, message.jobs[0]):
-            ctx.send(RESULTS, replace(question, is_authorized=True))
         else:
             ctx.send(question.client, delete_refusal(question.principal, question.operation_id))
 
-    def _is_allowed(self, question: AskSavedJobs, job: JobResults) -> bool:
+    def _is_allowed(self, question: AskSavedJobs, saved: tuple[JobResults, ...]) -> bool:
+        if not saved:  # the stores still note a deletion, since the hosts that know of it may leave
+            ended = self._cluster.removed.get(question.framework_id) if question.action == "delete" else None
+            return ended is not None and may_delete(self._access, question.principal, ended.info)
+
+        job = saved[0]
         if question.action == "delete":
             return may_delete(self._access, question.principal, job.owner)
         return may_act_for(job.owner.principal, acting_in(question.principal, job.owner.roles))

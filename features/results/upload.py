@@ -36,6 +36,9 @@ MESSAGE_BYTES = 2 * PIECE_BYTES
 """The size at which the collected pieces are sent as one message."""
 ENTRY_BYTES = 1_000
 """The size that a piece or a directory's entry counts towards MESSAGE_BYTES, besides its data."""
+UNLISTED = "/"
+"""The path, which no file has, of the error for paths that the listings lack. It is saved if those show all that the
+task has made."""
 _UNSET = OperationId("")
 
 
@@ -169,6 +172,9 @@ class Upload:
         if curve.data:
             yield from self._add(sandbox, CURVE, 0, curve)
 
+        if saving.has_leftovers and not leftovers.problem:
+            yield from self._add(sandbox, UNLISTED, 0, FileList(_UNSET, error=_unlisted_error(saving)))
+
         for path, listing in files.items():
             is_saved = saving.is_for_leftovers and path in declared.files and path not in LOGS
             if listing.error:
@@ -248,6 +254,11 @@ class Upload:
             yield SaveResults(_UNSET, tuple(self._pieces))
         self._pieces = []
         self._size_bytes = 0
+
+
+def _unlisted_error(saving: Saving) -> str:
+    unsaved = ", ".join(["unchanged inputs", *(name for name in saving.skipped if name not in STREAMS)])
+    return f"the task has left no such result ({unsaved} and /tmp are not saved)"
 
 
 def _measure(sandbox: Sandbox, files: Mapping[str, FileList]) -> Steps[int]:

@@ -434,8 +434,8 @@ class OutputConsumed(Message, frozen=True):
 
 REMOVED = "its sandbox is not there any more"
 """The beginning of the error text for a sandbox that was removed (the `FileProblem` "removed")."""
-NOT_SAVED = "it is lost with its host; the masters have no copy"
-"""The leader's error text for a file that is not among the saved results."""
+NOT_SAVED = "its host has left, and the masters have no copy"
+"""The leader's error text for a file that is not among the saved results, if no master knows more."""
 STDIN = "stdin"
 """The path of a command's standard input."""
 

@@ -182,3 +182,77 @@ class ArchiveAnswer(Message, frozen=True):
     """Set if a read has found its piece."""
     workdir: Id[str] = ""
     """Set if the request was about this workdir."""
+
+
+Ending = Literal["", "expired", "deleted"]
+"""Why a master no longer has a sandbox; empty: it has."""
+
+
+class SavedSandbox(Value, frozen=True):
+    """The state of one sandbox or workdir in a master's store."""
+
+    number: int
+    """The number of its last change in that store."""
+    agent_id: Id[AgentId]
+    framework_id: Id[FrameworkId]
+    container_id: Id[ContainerId]
+    ending: Ending
+    time_us: int
+    """When it was last saved, or when it has ended."""
+    may_expire: bool
+    has_declared: bool
+    size_bytes: int
+    digest: Id[str]
+    """Equal in two stores that have the same pieces."""
+
+
+class ListChanges(Message, frozen=True):
+    """A master's request for the sandboxes that have changed in another's store. Answer: ChangesListed."""
+
+    operation_id: Id[OperationId]
+    epoch: Id[str]
+    after: int
+    """The number of the last known change. It counts only if `epoch` is still the other's."""
+
+
+class ChangesListed(Message, frozen=True):
+    """The reply to ListChanges, in the order of the changes. It is empty at the end."""
+
+    operation_id: Id[OperationId]
+    epoch: Id[str]
+    """New at each start of the master, whose disk may be another by then."""
+    sandboxes: Few[SavedSandbox]
+
+
+class ReadPieces(Message, frozen=True):
+    """A master's request for the next pieces of a sandbox in another's store. Answer: PiecesRead."""
+
+    operation_id: Id[OperationId]
+    sandbox: SavedSandbox
+    after: tuple[Text, bool, int] = ("", False, -1)
+    """The last known piece: its path, whether it is data, and its position."""
+
+
+class PiecesRead(Message, frozen=True):
+    """The reply to ReadPieces."""
+
+    operation_id: Id[OperationId]
+    pieces: Few[ResultPiece]
+    is_last: bool
+
+
+class CopyResults(Message, frozen=True):
+    """An operator's request that a master copies all results and workdirs that it lacks. It is repeated with the same
+    id until the copying has ended. Answer: CopyProgress.
+    """
+
+    operation_id: Id[OperationId]
+
+
+class CopyProgress(Message, frozen=True):
+    """The reply to CopyResults."""
+
+    operation_id: Id[OperationId]
+    has_ended: bool = False
+    problem: Text = ""
+    """Why the master may still lack something."""

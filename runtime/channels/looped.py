@@ -23,7 +23,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
 )
 from mesos_actor.protocol.messages.history import ExportedHistory
 from mesos_actor.protocol.messages.raft import MemberDescription, RegistryPiece
-from mesos_actor.protocol.messages.results import ResultsDeleted
+from mesos_actor.protocol.messages.results import CopyProgress, ResultsDeleted
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender
@@ -45,6 +45,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
         FileList,
         FetchNoted,
         ResultsDeleted,
+        CopyProgress,
         RemovalsFound,
         ExecResult,
         MemberDescription,

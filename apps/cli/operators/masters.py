@@ -11,7 +11,7 @@ from typer import Argument, BadParameter
 
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Subcommands, is_typed
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, size
+from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows, printable, size
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.messages.clients import FinishUpgrade
@@ -212,7 +212,7 @@ def remove(
 ) -> None:
     """Remove a master for good, whether it leads, follows or is dead. Its process exits.
 
-    Refused unless a majority of the remaining masters answers.
+    Refused unless a majority of the remaining masters answers. These first copy the saved results that they lack.
 
     \b
     Example: mesos-actor masters remove 10.0.0.1
@@ -221,11 +221,21 @@ def remove(
 
 
 def _change(cluster: Connection, master: str, adds: bool) -> None:
+    from mesos_actor.features.results.shell import master_changes
+
     name = join_host_port(*host_and_port("master", master))
     with activity("asking the leader") as doing:
         show = partial(setattr, doing, "text")
+        if not adds:
+            cluster.call(lambda client: master_changes.copy_before_removal(client, name, show))
         cluster.call(lambda client: registry_client.change_masters(client, name, adds, show))
+        problem = ""
+        if adds:
+            show(master_changes.COPYING)
+            problem = cluster.call(lambda client: master_changes.copy_to(client, name))
     print(f"{name} was {'added' if adds else 'removed'}")
+    if problem:
+        note(printable(f"mesos-actor: {name} has not copied all saved results: {problem}; it tries again every hour"))
 
 
 def finish_upgrade(cluster: Connection = CLUSTER) -> None:

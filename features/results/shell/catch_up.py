@@ -1,68 +1,180 @@
-"""The catch-up by which a master copies the needed workdirs that it lacks from other masters. A service can outlive
-every master that its workdir was sent to.
+"""The catch-up by which a master copies the results and workdirs that it lacks from the other masters. Unfetched
+results and a service's workdir can outlive every master that they were sent to.
+
+A round reads each other master's list of changes from where the last round has left it. The list also tells of
+fetches, expiries and deletions. All that was saved before a round is here once a majority's lists are read.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from functools import partial
+from typing import Any, TypeAlias, TypeVar
 
-from mesos_actor.features.results.workdirs import WORKDIRS
-from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
+from mesos_actor.features.results.shell.store import ResultStore
+from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
 from mesos_actor.protocol.messages.containers import FileData
-from mesos_actor.protocol.messages.results import ArchiveAnswer, AskArchive, ReadWorkdir, ResultsSaved, SendWorkdir
-from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.validation.workdirs import WorkdirName
+from mesos_actor.protocol.messages.results import (
+    ChangesListed,
+    CopyProgress,
+    ListChanges,
+    PiecesRead,
+    ReadPieces,
+    ResultPiece,
+    SavedSandbox,
+)
+from mesos_actor.protocol.ports import Outlet
 
-Ask = Callable[[AskArchive, Callable[[ArchiveAnswer | None], None]], None]
+PATIENCE_US = (1_000_000, 2_000_000, 4_000_000)
+"""How long each attempt to ask a master waits. After the last one, the round goes on without that master."""
+MAX_REQUESTS = 16
+"""The most requests of operators that are remembered."""
+
+T = TypeVar("T")
+Steps: TypeAlias = Generator[tuple[Address, ListChanges | ReadPieces] | Callable[[ResultStore], object], Any, T]
+"""A round yields requests to other masters and work for its own store. It is sent the results, or None for a master
+that is silent."""
+UseStore = Callable[[Callable[[ResultStore], Any], Callable[[Any], None]], None]
+Compare = Callable[[tuple[SavedSandbox, ...], int, ResultStore], list[SavedSandbox]]
+Copy = Callable[[SavedSandbox, tuple[ResultPiece, ...], ResultStore], tuple[str]]
 
 
 class CatchUp:
-    """A master's copier of missing workdirs, which fetches one piece at a time from the other masters. If an answer is
-    lost, the copying rests until the next collection begins it anew.
+    """A master's copier of missing results and workdirs. `use_store` passes on its work's result, or an error's text.
+    `compare` and `copy` do what the store's methods do, under the master's present limits.
     """
 
-    def __init__(self, ask_all_masters: Ask, ask_own_store: Ask) -> None:
-        self._ask_all_masters = ask_all_masters
-        self._ask_own_store = ask_own_store
-        self._missing: list[WorkdirName] = []
-        self._requests = 0
+    def __init__(
+        self, outlet: Outlet, peers: Callable[[], list[Address]], use_store: UseStore, compare: Compare, copy: Copy
+    ) -> None:
+        self._outlet = outlet
+        self._peers = peers
+        self._use_store = use_store
+        self._compare = compare
+        self._copy = copy
+        #: master -> its epoch, and the number of the change up to which nothing is missing
+        self._cursors: dict[Address, tuple[str, int]] = {}
+        self._steps: Steps[str] | None = None
+        self._awaited: tuple[Address, OperationId] | None = None
+        self._ended_rounds = 0
+        self._problem = ""
+        #: An operator's request -> the number of the first round that begins after it.
+        self._requests: dict[OperationId, int] = {}
 
-    def begin(self, missing: list[WorkdirName]) -> None:
-        """Copy these workdirs, in place of those of an earlier call."""
-        self._missing = missing
-        self._read_next()
+    def close(self) -> None:
+        self._steps = None
+        self._awaited = None
 
-    def _read_next(self) -> None:
-        if self._missing:
-            self._read(self._missing.pop(), 0)
+    def begin(self) -> None:
+        """Begin a round, unless one is running."""
+        if self._steps is None and (peers := self._peers()):
+            self._steps = self._run_round(peers)
+            self._advance(None)
 
-    @property
-    def _awaited(self) -> OperationId:
-        return OperationId(f"catch-up-{self._requests}")
+    def progress_of(self, request: OperationId) -> CopyProgress:
+        """Say whether a whole round has followed the first call with this id, and begin one if that is still due."""
+        if request not in self._requests:
+            if len(self._requests) >= MAX_REQUESTS:
+                del self._requests[next(iter(self._requests))]
+            self._requests[request] = self._ended_rounds + (1 if self._steps is None else 2)
 
-    def _read(self, name: WorkdirName, offset_bytes: int) -> None:
-        self._requests += 1
-        request = ReadWorkdir(self._awaited, FrameworkId(""), str(name), offset_bytes)
-        self._ask_all_masters(AskArchive(Address(""), LOCAL, WORKDIRS, request), partial(self._on_read, name))
+        if self._ended_rounds >= self._requests[request]:
+            return CopyProgress(request, has_ended=True, problem=self._problem)
+        self.begin()
+        return CopyProgress(request)
 
-    def _on_read(self, name: WorkdirName, result: ArchiveAnswer | None) -> None:
-        if result is None or result.answer.operation_id != self._awaited:
+    def on_answer(self, sender: Address, answer: ChangesListed | PiecesRead) -> None:
+        if (sender, answer.operation_id) == self._awaited:
+            self._advance(answer)
+
+    # -- running the steps
+
+    def _advance(self, result: object) -> None:
+        self._awaited = None
+        if self._steps is None:
             return
-        piece = result.answer
-        if not isinstance(piece, FileData) or piece.error:
-            self._read_next()
+        if isinstance(result, str):
+            self._end_round(f"it cannot store the files: {result}")
             return
 
-        request = SendWorkdir(self._awaited, "", str(name), piece.offset_bytes, (piece.data,))
-        end_bytes = piece.offset_bytes + len(piece.data)
-        self._ask_own_store(AskArchive(Address(""), LOCAL, WORKDIRS, request), partial(self._on_saved, name, end_bytes))
-
-    def _on_saved(self, name: WorkdirName, end_bytes: int, result: ArchiveAnswer | None) -> None:
-        if result is None or result.answer.operation_id != self._awaited:
+        try:
+            step = self._steps.send(result)
+        except StopIteration as end:
+            self._end_round(end.value)
             return
-        is_saved = isinstance(result.answer, ResultsSaved) and not result.answer.refused
-        if is_saved and end_bytes < name.size_bytes:
-            self._read(name, end_bytes)
+
+        if isinstance(step, tuple):
+            peer, request = step
+            self._awaited = (peer, request.operation_id)
+            self._ask(peer, request, attempt=0)
         else:
-            self._read_next()
+            self._use_store(step, self._advance)
+
+    def _ask(self, peer: Address, request: ListChanges | ReadPieces, attempt: int) -> None:
+        if self._awaited != (peer, request.operation_id):
+            return
+        if attempt == len(PATIENCE_US):
+            self._advance(None)
+        else:
+            self._outlet.send(peer, request)
+            self._outlet.call_later(PATIENCE_US[attempt], partial(self._ask, peer, request, attempt + 1))
+
+    def _end_round(self, problem: str) -> None:
+        self._steps = None
+        self._ended_rounds += 1
+        self._problem = problem[:MAX_REASON_CHARS]
+        if problem:
+            self._outlet.log("results_not_copied", "warning", text=problem)
+
+    def _new_id(self) -> OperationId:
+        return OperationId(f"{self._outlet.rng.getrandbits(64):x}")
+
+    # -- a round
+
+    def _run_round(self, peers: list[Address]) -> Steps[str]:
+        """Returns why something may still be missing."""
+        problems = []
+        for peer in peers:
+            problem = yield from self._follow(peer)
+            if problem is not None:
+                problems.append(problem)
+
+        if 2 * (len(problems) + 1) <= len(peers) + 1:
+            return "too few of the other masters answer it"
+        return next(filter(None, problems), "")
+
+    def _follow(self, peer: Address) -> Steps[str | None]:
+        """Take over a master's changes. Returns why some were refused; None if the master is silent."""
+        epoch, after = self._cursors.get(peer, ("", 0))
+        problem = ""
+        while True:
+            page: ChangesListed | None = yield peer, ListChanges(self._new_id(), epoch, after)
+            if page is None:
+                return None
+            if not page.sandboxes:
+                return problem
+
+            for sandbox in (yield partial(self._compare, page.sandboxes, self._outlet.now_us())):
+                refusal = yield from self._copy_sandbox(peer, sandbox)
+                if refusal is None:
+                    return None
+                if sandbox.has_declared:  # shortened logs are kept only while there is space
+                    problem = problem or refusal
+
+            epoch, after = page.epoch, page.sandboxes[-1].number
+            if not problem:
+                self._cursors[peer] = (epoch, after)
+
+    def _copy_sandbox(self, peer: Address, sandbox: SavedSandbox) -> Steps[str | None]:
+        request = ReadPieces(self._new_id(), sandbox)
+        while True:
+            read: PiecesRead | None = yield peer, request
+            if read is None:
+                return None
+
+            (refusal,) = yield partial(self._copy, sandbox, read.pieces)
+            if refusal or read.is_last:
+                return str(refusal)
+            last = read.pieces[-1]
+            request = ReadPieces(self._new_id(), sandbox, (last.path, isinstance(last.answer, FileData), last.position))

@@ -28,14 +28,14 @@ def _key_of(question: AskSavedJobs) -> Key:
     return question.client, question.principal, question.operation_id, question.is_authorized
 
 
-def answer_from(store: ResultStore, question: AskSavedJobs, old_before_us: int) -> SavedJobs:
+def answer_from(store: ResultStore, question: AskSavedJobs, old_before_us: int, now_us: int) -> SavedJobs:
     """Carry out a request in one store."""
     if question.action == "find-old":
         return SavedJobs(question, tuple(store.find_old_jobs(old_before_us)))
 
     jobs = store.find_job(question.framework_id)
     if question.is_authorized and question.action == "delete":
-        store.delete_job(question.framework_id)
+        store.delete_job(question.framework_id, now_us)
     elif question.is_authorized:
         store.mark_fetched(question.framework_id, question.containers)
     return SavedJobs(question, tuple(jobs))

@@ -2,8 +2,8 @@
 all masters, and answers those of the others from its store alone.
 
 An ended task's files never change, so their pieces need no order and no consensus. A piece is saved once a majority has
-it, and therefore it is lost if a majority lacks it. A master that was away asks the others for what it lacks, and
-copies only workdirs.
+it, and therefore it is lost if a majority lacks it. A master that was away asks the others for what it lacks, until
+it has copied that (catch_up.py).
 """
 
 from __future__ import annotations
@@ -29,10 +29,17 @@ from mesos_actor.protocol.messages.results import (
     ArchiveAnswer,
     AskArchive,
     AskSavedJobs,
+    ChangesListed,
     CollectWorkdirs,
+    CopyResults,
+    ListChanges,
+    PiecesRead,
+    ReadPieces,
     ReadWorkdir,
+    ResultPiece,
     ResultsSaved,
     SavedJobs,
+    SavedSandbox,
     SaveResults,
     SendWorkdir,
 )
@@ -46,7 +53,7 @@ from mesos_actor.protocol.validation.workdirs import WorkdirName
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (AskArchive, ArchiveAnswer, CollectWorkdirs, AskSavedJobs, SavedJobs), Sender.KEY_HOLDER
-)
+) | dict.fromkeys((CopyResults, ListChanges, ChangesListed, ReadPieces, PiecesRead), Sender.KEY_HOLDER)
 """The messages that the port accepts, and who may send each."""
 MAX_SAVES = 32
 """The most open save requests of all agents. Further ones are dropped, and their senders repeat them."""
@@ -95,7 +102,7 @@ class _Poll(Struct, eq=False):
         is_final = self.is_late or len(answers) > len(self.peers)
         saves = [answer.answer for answer in answers if isinstance(answer.answer, ResultsSaved)]
         if not saves:
-            return answers[0] if is_final else None
+            return max(answers, key=_knows_cause) if is_final else None
 
         reasons = dict(pair for save in saves for pair in save.refused)
         refusals = Counter(name for save in saves for name, _ in save.refused)
@@ -127,18 +134,20 @@ class ResultsPort:
         self._polls: dict[Key, _Poll] = {}
         self._work = 0
         self._pruned_us = 0
-        self._catch_up = CatchUp(self._open_poll, self._use_store)
+        self._epoch = ""
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         self._database = self._make_database(outlet)
         self._job_polls = JobPolls(outlet, self._ask_store_of_jobs)
+        self._catch_up = CatchUp(outlet, self._peers, self._run, self._compare, self._copy)
         self._pruning = outlet.call_later(PRUNE_US, self._prune)
 
     def close(self) -> None:
         self._pruning.cancel()
         self._polls.clear()
         self._job_polls.close()
+        self._catch_up.close()
         self._database.close()
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
@@ -160,6 +169,12 @@ class ResultsPort:
             self._job_polls.open(sender, message, self._peers())
         elif isinstance(message, AskSavedJobs):
             self._ask_store_of_jobs(message, partial(self._outlet.send, sender))
+        elif isinstance(message, CopyResults):
+            self._outlet.send(sender, self._catch_up.progress_of(message.operation_id))
+        elif isinstance(message, ListChanges | ReadPieces):
+            self._supply(sender, message)
+        elif isinstance(message, ChangesListed | PiecesRead):
+            self._catch_up.on_answer(sender, message)
 
     def _answer_peer(self, peer: Address, answer: ArchiveAnswer | None) -> None:
         if answer is not None:
@@ -173,9 +188,8 @@ class ResultsPort:
 
     def _collect(self, request: CollectWorkdirs, is_leader: bool) -> None:
         def catch_up(missing: list[WorkdirName] | str) -> None:
-            if isinstance(missing, list):
-                self._outlet.rng.shuffle(missing)  # a workdir that nobody can supply must not always come first
-                self._catch_up.begin(missing)
+            if isinstance(missing, list) and missing:
+                self._catch_up.begin()
 
         if is_leader:
             for peer in self._peers():
@@ -253,15 +267,40 @@ class ResultsPort:
     def _ask_store_of_jobs(self, question: AskSavedJobs, then: Callable[[SavedJobs], None]) -> None:
         """Carry out a request about whole jobs. A store that fails has no answer."""
 
-        def done(result: SavedJobs | str) -> None:
+        now_us = self._outlet.now_us()
+        before_us = now_us - self.retention.max_age_us
+        self._answer_if_able(lambda store: answer_from(store, question, before_us, now_us), then)
+        if question.action == "find-old":  # it comes regularly, and only once all masters can supply copies
+            self._catch_up.begin()
+
+    def _answer_if_able(self, use: Callable[[ResultStore], T], then: Callable[[T], None]) -> None:
+        def done(result: T | str) -> None:
             self._work -= 1
-            if isinstance(result, SavedJobs):
+            if not isinstance(result, str):
                 then(result)
 
         if self._work < MAX_WORK:
             self._work += 1
-            before_us = self._outlet.now_us() - self.retention.max_age_us
-            self._run(lambda store: answer_from(store, question, before_us), done)
+            self._run(use, done)
+
+    def _supply(self, peer: Address, request: ListChanges | ReadPieces) -> None:
+        """Answer another master's catch-up."""
+        self._epoch = self._epoch or f"{self._outlet.rng.getrandbits(64):x}"
+
+        def answer(store: ResultStore) -> Message:
+            if isinstance(request, ReadPieces):
+                return store.read_pieces(request)
+            after = request.after if request.epoch == self._epoch else 0
+            return ChangesListed(request.operation_id, self._epoch, store.list_changes(after))
+
+        self._answer_if_able(answer, partial(self._outlet.send, peer))
+
+    def _compare(self, others: tuple[SavedSandbox, ...], now_us: int, store: ResultStore) -> list[SavedSandbox]:
+        return store.compare(others, now_us - self.retention.max_age_us)
+
+    def _copy(self, other: SavedSandbox, pieces: tuple[ResultPiece, ...], store: ResultStore) -> tuple[str]:
+        self._database.check_space()
+        return (store.copy(other, pieces, self.retention.max_bytes, self._spare_bytes()),)
 
     def _answer(self, question: AskArchive, now_us: int, store: ResultStore) -> ArchiveAnswer:
         request = question.request
@@ -270,7 +309,7 @@ class ResultsPort:
         if isinstance(request, SaveResults):
             if now_us >= self._pruned_us + PRUNE_AGAIN_US:
                 self._pruned_us = now_us
-                store.prune(now_us - self.retention.max_age_us)
+                store.prune(now_us - self.retention.max_age_us, now_us)
             self._database.check_space()
             refused = store.save(question.agent_id, request.pieces, now_us, max_bytes, self._spare_bytes())
             return answer(ResultsSaved(request.operation_id, tuple(refused.items())))
@@ -289,14 +328,15 @@ class ResultsPort:
         found = store.find(request)
         if found is not None:
             return answer(*found)
+        error = store.explain_absence(request)
         if isinstance(request, ReadFile):
-            return answer(FileData(request.operation_id, 0, 0, error=NOT_SAVED, problem="not-saved"))
-        return answer(FileList(request.operation_id, error=NOT_SAVED, problem="not-saved"))
+            return answer(FileData(request.operation_id, 0, 0, error=error, problem="not-saved"))
+        return answer(FileList(request.operation_id, error=error, problem="not-saved"))
 
     def _prune(self) -> None:
         self._pruning = self._outlet.call_later(PRUNE_US, self._prune)
-        before_us = self._outlet.now_us() - self.retention.max_age_us
-        self._run(lambda store: store.prune(before_us), lambda _result: None)
+        now_us = self._outlet.now_us()
+        self._run(lambda store: store.prune(now_us - self.retention.max_age_us, now_us), lambda _result: None)
 
     def _run(self, use: Callable[[ResultStore], T], then: Callable[[T | str], None]) -> None:
         """Use the store on its thread. `then` gets the result, or the text of an error, which is also logged."""
@@ -315,6 +355,11 @@ class ResultsPort:
             then(result)
 
         self._database.run(reading=False, work=work, then=done)
+
+
+def _knows_cause(result: ArchiveAnswer) -> bool:
+    """Whether a master that lacks a file can say why."""
+    return isinstance(result.answer, FileData | FileList) and result.answer.error != NOT_SAVED
 
 
 def _workdir_saved(question: AskArchive, request: SendWorkdir, problem: str) -> ArchiveAnswer:

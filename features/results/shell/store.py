@@ -10,20 +10,36 @@ A workdir is stored as a sandbox with one file. It counts as declared, and never
 
 from __future__ import annotations
 
+import hashlib
 import sqlite3
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import closing
+from functools import partial
 from typing import NamedTuple
 
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from mesos_actor.features.results.upload import LOGS, normalize
+from mesos_actor.features.results.shell.absence import explain_absence, explain_ending
+from mesos_actor.features.results.shell.changes import IS_NAMED, Change, Changes, Name
+from mesos_actor.features.results.upload import LOGS, MESSAGE_BYTES, normalize
 from mesos_actor.features.results.workdirs import INCOMPLETE, WORKDIRS
 from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
-from mesos_actor.protocol.messages.containers import STREAMS, FileData, FileList, ListFiles, ReadFile
-from mesos_actor.protocol.messages.results import CollectWorkdirs, JobResults, ReadWorkdir, ResultPiece, SendWorkdir
+from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.containers import NOT_SAVED, STREAMS, FileData, FileList, ListFiles, ReadFile
+from mesos_actor.protocol.messages.results import (
+    CollectWorkdirs,
+    Ending,
+    JobResults,
+    PiecesRead,
+    ReadPieces,
+    ReadWorkdir,
+    ResultPiece,
+    SavedSandbox,
+    SendWorkdir,
+)
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.shared_reads import with_others
 from mesos_actor.protocol.space import UNLIMITED_BYTES, fit_error
@@ -52,6 +68,8 @@ MAX_OLD_JOBS = 1_000
 """The most jobs with old unfetched files that are listed."""
 UNCLAIMED_US = 1_800_000_000
 """The least time for which a workdir that no job names is kept. Its job may be about to be submitted."""
+MAX_CHANGES = 100
+"""The most sandboxes in one page of changes."""
 _NO_JOB = FrameworkId("")
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS sandboxes (
@@ -63,12 +81,14 @@ CREATE TABLE IF NOT EXISTS pieces (sandbox, path, is_data, position, answer, UNI
 CREATE INDEX IF NOT EXISTS by_job ON sandboxes (framework, container);
 CREATE TABLE IF NOT EXISTS expiring (framework, container, PRIMARY KEY (framework, container)) WITHOUT ROWID;
 """
-"""`expiring` has those sandboxes with `has_declared` whose files wait for no fetch."""
+"""`expiring` has those sandboxes with `has_declared` whose files wait for no fetch, also after their end."""
 _IS_RESULT = f"has_declared = 1 AND agent != '{WORKDIRS}'"
 _IS_EXPIRING = (
     "EXISTS (SELECT 1 FROM expiring WHERE (framework, container) = (sandboxes.framework, sandboxes.container))"
 )
 _SANDBOX = "SELECT id, owner, team, has_declared FROM sandboxes WHERE agent = ? AND framework = ? AND container = ?"
+_MARK = "INSERT OR IGNORE INTO expiring VALUES (?, ?)"
+_UNMARK = "DELETE FROM expiring WHERE framework = ? AND container = ?"
 _PIECES = "FROM pieces WHERE sandbox = ? AND path = ? AND is_data = ?"
 
 
@@ -79,6 +99,15 @@ class _Limits(NamedTuple):
     """The setting."""
     capacity_bytes: int
     """The setting, or less if the disk has less."""
+
+
+class _State(NamedTuple):
+    """The row of a stored sandbox."""
+
+    sandbox: int
+    has_declared: bool
+    size_bytes: int
+    saved_us: int
 
 
 class _Reservation(NamedTuple):
@@ -98,7 +127,8 @@ class ResultStore:
         self._db = db
         name_format(db, FORMAT_VERSION)
         db.executescript(_SCHEMA)
-        self._reserved: dict[tuple[AgentId, FrameworkId, ContainerId], _Reservation] = {}
+        self._changes = Changes(db)
+        self._reserved: dict[Name, _Reservation] = {}
         #: (team, has_declared) -> bytes
         self._used: Counter[tuple[str, bool]] = Counter()
         for team, has_declared, size_bytes in db.execute(
@@ -125,19 +155,28 @@ class ResultStore:
         refused: dict[ContainerId, str] = {}
         with self._db:
             self._db.execute("BEGIN")
+            names = dict.fromkeys((agent_id, piece.framework_id, piece.container_id) for piece in pieces)
+            before = {name: self._state_of(name) for name in names if not self._changes.is_deleted(name)}
             for piece in pieces:
-                if piece.container_id not in refused:
+                if piece.container_id not in refused and (agent_id, piece.framework_id, piece.container_id) in before:
                     problem = self._put(agent_id, piece, now_us, limits)
                     if problem:
                         refused[piece.container_id] = problem
-            for name in {(piece.framework_id, piece.container_id) for piece in pieces if piece.may_expire}:
-                self._let_expire("agent = ? AND framework = ? AND container = ?", agent_id, *name)
+            for name, state in before.items():
+                if self._state_of(name) not in (state, None):
+                    self._changes.note(name)
+            for job, container in dict.fromkeys((p.framework_id, p.container_id) for p in pieces if p.may_expire):
+                self._let_expire(IS_NAMED, agent_id, job, container)
         return refused
+
+    def _state_of(self, name: Name) -> _State | None:
+        query = f"SELECT id, has_declared, size_bytes, saved_us FROM sandboxes WHERE {IS_NAMED}"
+        row = self._db.execute(query, name).fetchone()
+        return None if row is None else _State(*row)
 
     def _put(self, agent_id: AgentId, piece: ResultPiece, now_us: int, limits: _Limits) -> str:
         name = (agent_id, piece.framework_id, piece.container_id)
-        query = "SELECT id, has_declared, size_bytes FROM sandboxes WHERE agent = ? AND framework = ? AND container = ?"
-        sandbox, has_declared, stored_bytes = self._db.execute(query, name).fetchone() or (None, False, 0)
+        sandbox, has_declared, stored_bytes, _ = self._state_of(name) or (None, False, 0, 0)
         if has_declared and not piece.has_declared:
             return ""  # the end of a shortened log would hide the middle of the whole one
 
@@ -214,31 +253,38 @@ class ResultStore:
 
         while self._used.total() + needed_bytes > limits.capacity_bytes:
             _, largest = max((used, name) for (name, has_declared), used in self._used.items() if not has_declared)
-            self._delete("has_declared = 0 AND team = ? ORDER BY saved_us LIMIT 1", largest)
+            self._delete("has_declared = 0 AND team = ? ORDER BY saved_us LIMIT 1", (largest,))
         return ""
 
-    def prune(self, before_us: int) -> None:
-        """Delete what was saved before this time, apart from unfetched files and needed workdirs."""
+    def prune(self, before_us: int, now_us: int) -> None:
+        """Delete what was saved before `before_us`, apart from unfetched files and needed workdirs."""
         with self._db:
             self._db.execute("BEGIN")
-            self._delete("has_declared = 0 AND saved_us < ?", before_us)
-            self._delete(f"{_IS_RESULT} AND saved_us < ? AND {_IS_EXPIRING}", before_us)
+            self._delete("has_declared = 0 AND saved_us < ?", (before_us,), "expired", now_us)
+            self._delete(f"{_IS_RESULT} AND saved_us < ? AND {_IS_EXPIRING}", (before_us,), "expired", now_us)
+            self._db.executemany(_UNMARK, self._changes.trim())
 
-    def _delete(self, condition: str, value: str | int) -> None:
-        query = f"SELECT id, framework, container, team, has_declared, size_bytes FROM sandboxes WHERE {condition}"
-        for sandbox, framework, container, team, has_declared, size_bytes in self._db.execute(
-            query, (value,)
-        ).fetchall():
+    def _delete(self, condition: str, values: Sequence[str | int], ending: Ending = "", now_us: int = 0) -> None:
+        """Without an `ending` the sandboxes only make space here, which concerns no other master."""
+        query = "SELECT id, agent, framework, container, team, has_declared, size_bytes FROM sandboxes"
+        rows = self._db.execute(f"{query} WHERE {condition}", values).fetchall()
+        for sandbox, agent, framework, container, team, has_declared, size_bytes in rows:
             self._db.execute("DELETE FROM pieces WHERE sandbox = ?", (sandbox,))
             self._db.execute("DELETE FROM sandboxes WHERE id = ?", (sandbox,))
-            self._db.execute("DELETE FROM expiring WHERE framework = ? AND container = ?", (framework, container))
             self._used[team, has_declared] -= size_bytes
+            if ending and agent != WORKDIRS:  # the same workdir may be sent again
+                self._changes.note((agent, framework, container), ending, now_us)
+            else:
+                self._changes.forget((agent, framework, container))
+                self._db.execute(_UNMARK, (framework, container))
 
     # -- whole jobs
 
     def _let_expire(self, condition: str, *values: str) -> None:
-        query = f"INSERT OR IGNORE INTO expiring SELECT framework, container FROM sandboxes WHERE {condition}"
-        self._db.execute(query, values)
+        query = f"SELECT agent, framework, container FROM sandboxes WHERE {condition} AND NOT {_IS_EXPIRING}"
+        for name in self._db.execute(query, values).fetchall():
+            self._db.execute(_MARK, name[1:])
+            self._changes.note(name)
 
     def mark_fetched(self, framework_id: FrameworkId, containers: Sequence[ContainerId]) -> None:
         """Let these sandboxes expire."""
@@ -247,10 +293,11 @@ class ResultStore:
             for name in containers:
                 self._let_expire("framework = ? AND container = ?", framework_id, name)
 
-    def delete_job(self, framework_id: FrameworkId) -> None:
+    def delete_job(self, framework_id: FrameworkId, now_us: int) -> None:
         with self._db:
             self._db.execute("BEGIN")
-            self._delete(f"framework = ? AND agent != '{WORKDIRS}'", framework_id)
+            self._delete(f"framework = ? AND agent != '{WORKDIRS}'", (framework_id,), "deleted", now_us)
+            self._changes.note(_whole_job(framework_id), "deleted", now_us)
 
     def find_job(self, framework_id: FrameworkId) -> list[JobResults]:
         """Return the job, if anything of it is saved."""
@@ -266,7 +313,114 @@ class ResultStore:
         rows = self._db.execute(f"{query} LIMIT {MAX_OLD_JOBS}", (value,))
         return [JobResults(job, msgpack.decode(owner, type=FrameworkInfo), tasks) for job, owner, tasks, _ in rows]
 
+    # -- copies between masters
+
+    def list_changes(self, after: int) -> tuple[SavedSandbox, ...]:
+        return tuple(map(self._describe, self._changes.after(after, MAX_CHANGES)))
+
+    def _describe(self, change: Change) -> SavedSandbox:
+        name = (change.agent_id, change.framework_id, change.container_id)
+        state = self._state_of(name) or _State(0, has_declared=False, size_bytes=0, saved_us=change.ended_us)
+        return SavedSandbox(
+            change.number,
+            *name,
+            change.ending,
+            state.saved_us,
+            self._may_expire(name),
+            bool(state.has_declared),
+            state.size_bytes,
+            self._digest_of(state.sandbox),
+        )
+
+    def _may_expire(self, name: Name) -> bool:
+        query = "SELECT 1 FROM expiring WHERE framework = ? AND container = ?"
+        return self._db.execute(query, name[1:]).fetchone() is not None
+
+    def _digest_of(self, sandbox: int) -> str:
+        query = "SELECT path, is_data, position, length(answer) FROM pieces WHERE sandbox = ? ORDER BY 1, 2, 3"
+        return hashlib.sha256(msgpack.encode(self._db.execute(query, (sandbox,)).fetchall())).hexdigest()
+
+    def compare(self, others: Sequence[SavedSandbox], before_us: int) -> list[SavedSandbox]:
+        """Take over another master's fetches and ends, and return its sandboxes of which this one may lack pieces.
+        `before_us` is as in `prune`."""
+        with self._db:
+            self._db.execute("BEGIN")
+            return [other for other in others if self._compare(other, before_us)]
+
+    def _compare(self, other: SavedSandbox, before_us: int) -> bool:
+        name = (other.agent_id, other.framework_id, other.container_id)
+        if self._changes.is_deleted(name):
+            return False
+        if other.ending == "deleted":
+            self._delete(IS_NAMED, name)
+            self._changes.note(name, other.ending, other.time_us)
+            return False
+
+        # A copy here expires by its own time, since a later drain may have saved it again.
+        if other.ending and self._changes.find(name) is None:
+            self._changes.note(name, other.ending, other.time_us)
+        if other.may_expire and self._changes.find(name) is not None:
+            self._let_expire(IS_NAMED, *name)
+            self._db.execute(_MARK, name[1:])
+
+        if other.agent_id == WORKDIRS:
+            is_wanted = other.has_declared
+        else:
+            is_unfetched = other.has_declared and not (other.may_expire or self._may_expire(name))
+            is_wanted = not other.ending and (is_unfetched or other.time_us >= before_us)
+        own = self._state_of(name)
+        if is_wanted and own is not None and self._digest_of(own.sandbox) == other.digest:
+            query = "UPDATE sandboxes SET saved_us = ?1 WHERE id = ?2 AND saved_us < ?1"
+            self._db.execute(query, (other.time_us, own.sandbox))
+            return False
+        return is_wanted
+
+    def read_pieces(self, request: ReadPieces) -> PiecesRead:
+        job = request.sandbox.framework_id
+        container = request.sandbox.container_id
+        known = self._db.execute(_SANDBOX, (request.sandbox.agent_id, job, container)).fetchone()
+        if known is None:
+            return PiecesRead(request.operation_id, (), is_last=True)
+
+        sandbox, encoded_owner, team, has_declared = known
+        owner = msgpack.decode(encoded_owner, type=FrameworkInfo)
+        query = (
+            "SELECT path, position, answer FROM pieces WHERE sandbox = ? AND (path, is_data, position) > (?, ?, ?) "
+            "ORDER BY path, is_data, position"
+        )
+        pieces: list[ResultPiece] = []
+        size_bytes = 0
+        with closing(self._db.execute(query, (sandbox, *request.after))) as rows:
+            for path, position, encoded in rows:
+                answer = msgpack.decode(encoded, type=FileData | FileList)
+                pieces.append(ResultPiece(job, container, path, position, answer, owner, bool(has_declared), team))
+                size_bytes += ROW_BYTES + len(path) + len(encoded)
+                if size_bytes >= MESSAGE_BYTES or len(pieces) == MAX_FEW:
+                    return PiecesRead(request.operation_id, tuple(pieces), is_last=False)
+        return PiecesRead(request.operation_id, tuple(pieces), is_last=True)
+
+    def copy(self, other: SavedSandbox, pieces: Sequence[ResultPiece], max_bytes: int, spare_bytes: int) -> str:
+        """Store pieces of another master's sandbox, which keeps its age. Returns why they were refused."""
+        name = (other.agent_id, other.framework_id, other.container_id)
+        if not other.has_declared and other.size_bytes > min(max_bytes - self._used.total(), spare_bytes):
+            return FULL  # or two full masters would go on trading their logs
+
+        own = self._state_of(name)
+        saved_us = max(other.time_us, own.saved_us if own else 0)
+        pieces = [replace(piece, announced_bytes=other.size_bytes, may_expire=other.may_expire) for piece in pieces]
+        refused = self.save(other.agent_id, pieces, saved_us, max_bytes, spare_bytes)
+        self._reserved.pop(name, None)
+        return refused.get(other.container_id, "")
+
     # -- reads
+
+    def explain_absence(self, request: ReadFile | ListFiles) -> str:
+        """Return the error for a request for which `find` has nothing."""
+        name = (request.agent_id, request.framework_id, request.container_id)
+        if request.agent_id != WORKDIRS and (state := self._state_of(name)):
+            return explain_absence(partial(self._list, state.sandbox), normalize(request.path))
+        change = self._changes.find(name) or self._changes.find(_whole_job(request.framework_id))
+        return explain_ending(change) if change and change.ending else NOT_SAVED
 
     def find(self, request: ReadFile | ListFiles) -> tuple[FileData | FileList, FrameworkInfo] | None:
         """Return the answer and the sandbox's owner; None if this master lacks the piece."""
@@ -394,6 +548,7 @@ class ResultStore:
                 return f"{TEAM_FULL}: {error}"
             self._used[team, False] -= size_bytes
             self._used[team, True] += size_bytes
+            self._changes.note((WORKDIRS, _NO_JOB, ContainerId(workdir)))
         self._db.execute("UPDATE sandboxes SET has_declared = 1, saved_us = ? WHERE id = ?", (now_us, sandbox))
         return ""
 
@@ -403,6 +558,11 @@ class ResultStore:
             self._db.execute("UPDATE sandboxes SET has_declared = 0 WHERE id = ?", (sandbox,))
             self._used[team, True] -= size_bytes
             self._used[team, False] += size_bytes
+
+
+def _whole_job(framework_id: FrameworkId) -> Name:
+    """Return the name under which a job's deletion is noted, for readers of its sandboxes that were never saved."""
+    return AgentId(""), framework_id, ContainerId("")
 
 
 def _rest_of_file_bytes(piece: ResultPiece) -> int:

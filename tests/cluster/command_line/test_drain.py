@@ -60,7 +60,7 @@ def test_a_members_results_are_saved_by_a_drain_and_made_again_after_a_loss(bare
     assert "--lose results" in as_operator(bare, "gone", "h2")
     assert "is gone" in as_operator(bare, "gone", "h2", "--lose", "results")
     waited = bare.cli("wait", "lost")
-    assert waited.status == 74 and "lost with its host" in waited.err and "--again" in waited.err
+    assert waited.status == 74 and "the masters have no copy" in waited.err and "--again" in waited.err
     assert "those of 2 instances" in bare.ok("show", "lost")
 
     bare.start_agent("h3", env=hosts_env)

@@ -426,6 +426,32 @@ def test_masters_are_shown_and_the_lead_is_given_away(masters: Masters) -> None:
 # -- other masters ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("has_space", [True, False])
+def test_a_master_leaves_only_when_its_results_are_copied(tmp_path: Path, cluster_keys: Path, has_space: bool) -> None:
+    masters = Masters(tmp_path / "masters", Path(shutil.copytree(cluster_keys, tmp_path / "keys")), count=2)
+    old, new = masters.names
+    masters.masters = old
+    try:
+        masters.spawn_one(1, "--initialize")
+        config = masters.write_file("new.toml", f"[master]\nresults_max_bytes = {1 << (30 if has_space else 20)}\n")
+        masters.spawn_one(2, "--join", "--config", config)
+        masters.start_agent("h1")
+        masters.ok("submit", "--name", "job", "--shell", "--", "seq 400000 > numbers")
+        masters.ok("wait", "job")
+        masters.ok("drain", "h1", "--mark-gone", "--watch", "--timeout", "60")
+        until(lambda: masters.state(2) == "joining", "the new master waits")
+
+        assert ("has not copied" in masters.cli("masters", "add", new).err) != has_space
+        removal = masters.cli("masters", "remove", old)
+
+        assert (removal.status == 0) == has_space
+        assert ("results_max_bytes" in removal.err) != has_space
+        masters.masters = new if has_space else old
+        assert masters.ok("files", "cat", "job", "numbers").split() == list(map(str, range(1, 400_001)))
+    finally:
+        masters.close()
+
+
 def test_the_only_master_is_replaced_and_its_old_address_still_leads_there(tmp_path: Path, cluster_keys: Path) -> None:
     masters = Masters(tmp_path / "masters", Path(shutil.copytree(cluster_keys, tmp_path / "keys")), count=2)
     old, new = masters.names

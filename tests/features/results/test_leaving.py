@@ -28,6 +28,7 @@ from tests.features.results.saved_files import ID, read, until_gone
 from tests.simulation.cluster.drain_scene import drain, fail_over, load, uncordon
 
 CONTENT = bytes(range(251)) * 3_000
+NO_SUCH_RESULT = "the task has left no such result (unchanged inputs and /tmp are not saved)"
 
 
 def request(sim: SimCluster, message: Message) -> None:
@@ -81,7 +82,7 @@ def test_all_that_a_batch_has_left_outlives_its_host(fault: str) -> None:
     assert read(sim, first, "r00") == read(sim, second, "./r01") == CONTENT
     assert read(sim, first, "stdout") == read(sim, first, "r01") == CONTENT
     assert read(sim, first, "stderr") == b""
-    assert read(sim, first, "never-made") == NOT_SAVED
+    assert read(sim, first, "never-made") == read(sim, first, "r00/below") == NO_SUCH_RESULT
 
 
 def test_leftovers_without_space_hold_the_host_and_leave_the_space_to_declared_files() -> None:
@@ -207,7 +208,7 @@ def test_a_later_drain_saves_what_the_masters_have_dropped(
         sim.agents[0].crash(machine=False)
         sim.agents[0].start()
     sim.run(100)
-    assert read(sim, task, "stderr") == NOT_SAVED
+    assert "(results_max_age) was over" in str(read(sim, task, "stderr"))
     drain(sim, mark_gone=True)
     until_gone(sim)
 

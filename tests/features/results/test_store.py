@@ -52,11 +52,11 @@ def test_the_oldest_logs_make_space_and_files_only_expire(db: sqlite3.Connection
 
     store = ResultStore(db)
     assert [save(store, name, now_us=9).partition(":")[0] for name in "dec"] == ["", FULL, ""]
-    store.prune(before_us=9)
+    store.prune(before_us=9, now_us=10)
     assert has(store, "a") and [job.tasks for job in store.find_old_jobs(before_us=9)] == [2]
 
     store.mark_fetched(JOB, [ContainerId("a"), ContainerId("c")])
-    store.prune(before_us=9)
+    store.prune(before_us=9, now_us=10)
     assert not save(store, "e") and not has(store, "a") and has(store, "b") and has(store, "c")
 
 
@@ -64,10 +64,10 @@ def test_files_that_wait_for_no_fetch_expire_and_a_deleted_job_frees_its_space(d
     store = ResultStore(db)
     save(store, "leftover", may_expire=True)
     save(store, "declared")
-    store.prune(before_us=1)
+    store.prune(before_us=1, now_us=2)
     assert not has(store, "leftover") and has(store, "declared")
 
-    store.delete_job(JOB)
+    store.delete_job(JOB, now_us=2)
     assert not store.find_job(JOB) and not any(save(store, name) for name in "abcd")
 
 

@@ -9,7 +9,6 @@ import pytest
 
 from mesos_actor.features.results import saver
 from mesos_actor.features.results.shell import port
-from mesos_actor.protocol.messages.containers import NOT_SAVED
 from mesos_actor.simulation.cluster.agents import DISK_BYTES
 from mesos_actor.testing import InvariantViolation, SimCluster
 from tests.features.history.old_cluster import team_cluster, type_command
@@ -45,7 +44,7 @@ def reminders(sim: SimCluster, principal: str = "ann") -> list[Any]:
 
 def is_anywhere(sim: SimCluster, task: Any) -> bool:
     is_on_host = bool(sim.leader.cluster.agents and sim.agents[0].survivors.files)
-    return is_on_host or read(sim, task, "stdout") != NOT_SAVED
+    return is_on_host or isinstance(read(sim, task, "stdout"), bytes)
 
 
 @pytest.mark.slow
@@ -108,7 +107,7 @@ def test_a_deletion_is_explained_to_readers_and_spares_a_job_that_runs() -> None
 
 
 @pytest.mark.slow
-def test_a_deletion_says_that_a_master_has_missed_it() -> None:
+def test_a_deletion_says_that_a_master_has_missed_it_and_reaches_that_later() -> None:
     sim, _ = with_result("masters", masters=3)
     absent = next(master for master in sim.masters if master is not sim.leading_host())
     absent.crash()
@@ -116,10 +115,21 @@ def test_a_deletion_says_that_a_master_has_missed_it() -> None:
     assert "1 master did not answer" in type_command(sim, "files delete 0").text
     sim.run(120)
     absent.start()
-    sim.run(2 * KEPT_S)
-    assert len(reminders(sim)) == 1
-    assert type_command(sim, "files delete 0").status == 0
+    sim.run(3 * KEPT_S)
     assert not reminders(sim)
+    assert "and of 0 on the masters" in type_command(sim, "files delete 0").text
+
+
+@pytest.mark.parametrize("place", ["host", "masters"])
+def test_a_deletion_is_explained_after_the_host_has_left(place: str) -> None:
+    sim, _ = with_result(place)
+    assert type_command(sim, "files delete 0").status == 0
+    if place == "host":
+        drain(sim, mark_gone=True)
+        until_gone(sim)
+
+    for line in ("logs 0", "files ls 0", "files cat 0 stdout"):
+        assert "has deleted the job's files" in type_command(sim, line).text
 
 
 def test_the_owner_hears_of_what_a_full_disk_has_taken() -> None:

@@ -200,6 +200,8 @@ class Agent(Actor):
         self.uptime = Uptime(settings, self.registration, self.workload, self.conditions)
         self.speed = Speed(self.registration, self.workload, self.syncs, self.conditions)
         self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources, self.uptime)
+        self.homes: tuple[str, ...] | None = None
+        """As in Pong."""
         self.sessions = ExecSessions(self.registration, self.workload, settings)
         self.configuration = Configuration(
             settings.hostname, self.registration, self.reports, self.sessions, self.workload, self.checkpoints
@@ -522,6 +524,7 @@ class Agent(Actor):
             idle_tasks=self.idle_limits.warned_tasks(),
             syncs=self.speed.syncs.timings,
             lateness=self.speed.lateness.timings,
+            homes=self.homes,
         )
 
     @on_event("framework_left")
@@ -659,6 +662,7 @@ class Agent(Actor):
     def on_garbage_collected(self, ctx: Context, _sender: Address, message: GarbageCollected) -> None:
         self.workload.counters.path_removals_failed += message.failed
         self.workload.counters.path_removals_pending = message.pending
+        self.homes = message.homes
         self.forget_sandboxes(ctx, message.removed)
         self.workload.owners.forget(ctx, message.vanished)
         if self._keeper is not None:

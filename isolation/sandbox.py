@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from mesos_actor.isolation.checkpoint_links import find_link
 from mesos_actor.isolation.curve_files import CurveFiles
 from mesos_actor.isolation.directory_pages import DirectoryPages
+from mesos_actor.isolation.disk.own_files import find_used_homes
 from mesos_actor.isolation.disk.results import keep_results
 from mesos_actor.isolation.empty_sandboxes import find_tombstone
 from mesos_actor.isolation.host_paths.owner_names import owner_names
@@ -47,8 +48,10 @@ from mesos_actor.protocol.messages.containers import (
     CollectGarbage,
     FileData,
     FileList,
+    FindHomes,
     FindRemovals,
     GarbageCollected,
+    HomesFound,
     ListFiles,
     MakeRoom,
     ReadFile,
@@ -184,7 +187,7 @@ MAX_PATH_BYTES = 4_096
 MAX_WARNING_BYTES = 2_000
 """The most bytes of a task's warnings that a reply includes."""
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (ReadFile, ListFiles, FindRemovals, CollectGarbage, MakeRoom, RemoveSandboxes, AddSamples), Sender.PORT
+    (ReadFile, ListFiles, FindHomes, FindRemovals, CollectGarbage, MakeRoom, RemoveSandboxes, AddSamples), Sender.PORT
 )
 """The messages that this port accepts. Only the agent may send requests, because it authorizes reads."""
 
@@ -343,6 +346,9 @@ class FileSandbox:
         elif isinstance(message, FindRemovals):
             reply = partial(self._outlet.send, sender)
             self._threads.run(partial(self._find_removals, message), reply, "removals")
+        elif isinstance(message, FindHomes):
+            self._collector.hurry.set()  # after a collection, whose older look must not be the last word
+            self._threads.run(partial(self._find_homes, message), partial(self._outlet.send, sender))
         elif isinstance(message, MakeRoom):
             self._collector.hurry.set()
             self._threads.run(partial(self._collector.make_space, message), partial(self._report, [sender]))
@@ -355,6 +361,10 @@ class FileSandbox:
         self._collector.stop.set()
         self._readers.close()
         self._threads.close()
+
+    def _find_homes(self, message: FindHomes) -> HomesFound:
+        self._collector.hurry.clear()
+        return HomesFound(message.operation_id, find_used_homes(self._work_dir))
 
     def _read_for(self, sender: Address, message: ReadFile) -> None:
         if not message.team_name:

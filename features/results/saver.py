@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.agent import Agent, ResultKeeper
+from mesos_actor.actors.agent_parts.client_requests import SANDBOX
 from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.features.history.accountant import Accountant
@@ -35,6 +36,8 @@ from mesos_actor.protocol.messages.containers import (
     FetchNoted,
     FileData,
     FileList,
+    FindHomes,
+    HomesFound,
     ReadFile,
     ResultsFetched,
 )
@@ -131,6 +134,7 @@ class Saver(ResultKeeper):
         self._is_round_due = False
         #: The leader's latest request, until it is answered.
         self._request: Vacate | None = None
+        self._held_answer: Vacated | None = None
         self._last_end_us = 0
 
     # -- what there is to save ----------------------------------------------------------------------------------------
@@ -432,10 +436,29 @@ class Saver(ResultKeeper):
         checkpoints = self._agent.checkpoints
         if request.emptied_us and self._agent.registration.connected and not checkpoints.delays_drain:
             problem = self._describe_problems() or checkpoints.evacuation or ""
-            ctx.send(self._agent.registration.master, Vacated(request.emptied_us, problem))
+            answer = Vacated(request.emptied_us, problem)
+            if self._agent.settings.ephemeral:
+                ctx.send(self._agent.registration.master, answer)
+            else:
+                self._look_at_homes(ctx, answer)
             if self._has_progress_record:
                 ctx.persist(PROGRESS_KEY, None)
                 self._has_progress_record = False
+
+    def _look_at_homes(self, ctx: Context, answer: Vacated) -> None:
+        """Hold the answer back until it is known what the host's last tasks have left in their homes."""
+        if self._held_answer is None or self._held_answer.emptied_us != answer.emptied_us:
+            ctx.send(SANDBOX, FindHomes(OperationId(str(answer.emptied_us))))
+        self._held_answer = answer
+
+    @handles(HomesFound, sender=Sender.PORT)
+    def on_homes_found(self, ctx: Context, _sender: Address, message: HomesFound) -> None:
+        self._agent.homes = message.homes
+        answer = self._held_answer
+        if answer is not None and message.operation_id == str(answer.emptied_us):
+            self._held_answer = None
+            if self._agent.registration.connected:
+                ctx.send(self._agent.registration.master, replace(answer, homes=message.homes))
 
     def _describe_problems(self) -> str:
         if self._problems:

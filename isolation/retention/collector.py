@@ -17,6 +17,7 @@ from pathlib import Path
 from mesos_actor.isolation.checkpoint_links import remove_link
 from mesos_actor.isolation.curve_files import CurveFiles
 from mesos_actor.isolation.disk.inputs import remove_note
+from mesos_actor.isolation.disk.own_files import find_used_homes
 from mesos_actor.isolation.disk.space import space_of
 from mesos_actor.isolation.disk.usage import DiskUsage, DiskWalk
 from mesos_actor.isolation.inside import remove_tree
@@ -110,7 +111,8 @@ class Collector:
         self._save_removals()
         vanished = self._find_vanished(request.frameworks)
         overdue = tuple(ContainerId(unfetched[name]) for name in self._ages.overdue if name in unfetched)
-        return GarbageCollected(tuple(removed), failed, self._ages.count, vanished, overdue)
+        homes = find_used_homes(self._work_dir)
+        return GarbageCollected(tuple(removed), failed, self._ages.count, vanished, overdue, homes)
 
     def remove_job(self, request: RemoveSandboxes) -> SandboxesRemoved:
         """Remove those of a job's sandboxes that are not in use."""

@@ -168,6 +168,8 @@ class Pong(Message, frozen=True):
     """How long its last writes took; None while it does not measure."""
     lateness: Timings | None = None
     """How late its last timers were."""
+    homes: Few[Id[str]] | None = None
+    """The provided homes that hold files of their users' own; None: the agent has not looked yet."""
 
 
 class Vacated(Message, frozen=True):
@@ -177,6 +179,8 @@ class Vacated(Message, frozen=True):
     """When the leader found the agent empty, echoed from the Vacate."""
     problem: Text = ""
     """Whose output files are not saved, and why."""
+    homes: Few[Id[str]] = ()
+    """As in Pong, from a look at the empty host."""
 
 
 class KillTaken(Message, frozen=True):

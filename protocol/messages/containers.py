@@ -639,6 +639,21 @@ class GarbageCollected(Message, frozen=True):
     """Those of the request's `frameworks` of which nothing is left to read."""
     overdue: tuple[ContainerId, ...] = ()
     """Those of the request's `unfetched` that have outlasted `max_age_ms`."""
+    homes: tuple[str, ...] = ()
+    """As in HomesFound."""
+
+
+class FindHomes(Message, frozen=True):
+    """A request for the provided homes that hold files of their users' own. Answer: HomesFound."""
+
+    operation_id: OperationId
+
+
+class HomesFound(Message, frozen=True):
+    """The reply to FindHomes, with the names of the homes' directories."""
+
+    operation_id: OperationId
+    homes: tuple[str, ...]
 
 
 class MakeRoom(Message, frozen=True):

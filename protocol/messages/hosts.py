@@ -18,6 +18,8 @@ RESULTS = "results"
 """The name by which a request to remove a host accepts the loss of its unsaved output files."""
 ALL_VOLUMES = "all-volumes"
 """The name by which a request to remove a host accepts the loss of all its volumes."""
+HOME_PREFIX = "home:"
+"""With a provided home's name, the name by which a request to remove a host accepts the loss of that home."""
 
 
 class Drain(Value, frozen=True):
@@ -32,7 +34,8 @@ class Drain(Value, frozen=True):
     force: bool = False
     """At the deadline, also kill the tasks of frameworks that handle drains themselves."""
     lose: Few[Id[str]] = ()
-    """What `mark_gone` may destroy: ids of volumes, `all-volumes`, `results`. Anything else keeps the agent."""
+    """What `mark_gone` may destroy: ids of volumes, `all-volumes`, `home:NAME`, `results`. Anything else keeps the
+    agent."""
 
 
 class Cordon(Value, frozen=True):

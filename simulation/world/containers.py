@@ -31,9 +31,11 @@ from mesos_actor.protocol.messages.containers import (
     FileList,
     FilesSynced,
     FindDigest,
+    FindHomes,
     FindRemovals,
     ForgetContainer,
     GarbageCollected,
+    HomesFound,
     ImageLookedUp,
     KillContainer,
     LaunchContainer,
@@ -154,6 +156,8 @@ class Survivors:
         self.kept_from: dict[tuple[FrameworkId, ContainerId], int] = {}
         #: When each container ended, for the garbage collection.
         self.ended_us: dict[ContainerId, int] = {}
+        #: The provided homes that hold files of their users' own.
+        self.homes: tuple[str, ...] = ()
         #: When and why each sandbox was removed.
         self.removals: dict[ContainerId, Removal] = {}
         #: Disk usage of large sandboxes.
@@ -646,6 +650,8 @@ class FakeSandbox(BasePort):
             self._outlet.send(sender, self._make_space(message))
         elif isinstance(message, RemoveSandboxes) and principal == LOCAL:
             self._outlet.send(sender, self._remove_job(message))
+        elif isinstance(message, FindHomes) and principal == LOCAL:
+            self._outlet.send(sender, HomesFound(message.operation_id, self._survivors.homes))
         elif isinstance(message, FindRemovals) and principal == LOCAL:
             removals = filter(None, map(self._survivors.removals.get, message.containers))
             self._outlet.send(sender, RemovalsFound(message.operation_id, tuple(removals)))
@@ -702,7 +708,9 @@ class FakeSandbox(BasePort):
 
         present = {framework_id for framework_id, _ in self._survivors.files}
         vanished = tuple(framework_id for framework_id in request.frameworks if framework_id not in present)
-        return GarbageCollected(tuple(removed), 0, len(self._survivors.ended_us), vanished, overdue)
+        return GarbageCollected(
+            tuple(removed), 0, len(self._survivors.ended_us), vanished, overdue, self._survivors.homes
+        )
 
     def _remove_job(self, request: RemoveSandboxes) -> SandboxesRemoved:
         names = {name for job, name in self._survivors.files if job == request.framework_id}

@@ -140,7 +140,7 @@ class Drains(TermPart):
 
         if not (is_empty and agent.saves_results):
             self._set_drained(ctx, agent, is_drained=is_empty)
-        if agent.saves_results and (agent.save_problem or not agent.drained):
+        if agent.saves_results and (agent.save_problem or agent.homes or not agent.drained):
             left_ms = max(0, agent.deadline_us - ctx.now_us) // 1_000
             ctx.send(agent.address, Vacate(self.term.number, left_ms, agent.emptied_us, agent.drain_since_us))
 
@@ -148,6 +148,7 @@ class Drains(TermPart):
     def on_vacated(self, ctx: Context, agent: AgentEntry, message: Vacated) -> None:
         if agent.drain is not None and 0 < message.emptied_us == agent.emptied_us:
             agent.save_problem = message.problem[:MAX_REASON_CHARS]
+            agent.homes = message.homes
             self._set_drained(ctx, agent, is_drained=True)
             self._finish(ctx, agent, agent.drain)
 

@@ -334,7 +334,7 @@ def _held_removals(view: View) -> Iterator[Problem]:
                 text=sentence(f"Removing the host would destroy {'; '.join(losses.values())}"),
                 remedy=(
                     "Save volumes with `mesos-actor volume move`. For results, make space on the masters, or copy what "
-                    "you need and `mesos-actor files delete` the job. Or accept the loss."
+                    "you need and `mesos-actor files delete` the job. Move the files out of homes. Or accept the loss."
                 ),
                 command=command("gone", agent.agent_id, *options),
                 since_us=cordon.since_us,

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from pathlib import PurePosixPath
 
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
-from mesos_actor.protocol.messages.hosts import ALL_VOLUMES, RESULTS
+from mesos_actor.protocol.messages.hosts import ALL_VOLUMES, HOME_PREFIX, RESULTS
 from mesos_actor.protocol.messages.registry import AgentRecord
 
 
@@ -20,11 +21,22 @@ def volumes_at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str])
     return {name: f"the volume {name} of role {role}" for role, name in volumes if name not in accepted}
 
 
+def _homes_at_stake(agent: AgentEntry, accepted: Collection[str]) -> dict[str, str]:
+    homes = () if agent.info.ephemeral else agent.homes
+    return {
+        HOME_PREFIX + name: f"a member's files in {PurePosixPath(agent.info.work_dir, 'homes', name)}"
+        for name in homes
+        if HOME_PREFIX + name not in accepted
+    }
+
+
 def at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict[str, str]:
-    """Return the agent's volumes and unsaved results whose loss is not accepted, like `volumes_at_stake`. The results
-    of an unreachable agent are not known.
+    """Return the agent's volumes, used homes and unsaved results whose loss is not accepted, like `volumes_at_stake`.
+    The homes and results of an unreachable agent are not known.
     """
     losses = volumes_at_stake(agent, accepted)
+    if isinstance(agent, AgentEntry):
+        losses |= _homes_at_stake(agent, accepted)
     if isinstance(agent, AgentEntry) and RESULTS not in accepted:
         if agent.save_problem:
             losses[RESULTS] = f"the files of {agent.save_problem}"

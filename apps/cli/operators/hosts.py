@@ -44,7 +44,10 @@ Machines = Annotated[list[str], Argument(metavar="HOST...", help="Host names or 
 Reason = Annotated[str, Option(metavar="TEXT", help="A note for other people, which `why` and `events` show.")]
 Lose = Annotated[
     list[str] | None,
-    Option(metavar="NAME", help="What the removal may destroy: a volume's id, all-volumes, or results. Repeatable."),
+    Option(
+        metavar="NAME",
+        help="What the removal may destroy: a volume's id, all-volumes, home:NAME, or results. Repeatable.",
+    ),
 ]
 
 MACHINES = (

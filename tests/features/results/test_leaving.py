@@ -376,6 +376,38 @@ def test_a_volume_holds_the_host_until_its_loss_is_named(dies: bool) -> None:
     assert "removal-held" not in problems(sim)
 
 
+@pytest.mark.parametrize("way_out", ["emptied", "named"])
+def test_a_home_with_files_holds_the_host(way_out: str) -> None:
+    sim = cluster(1)
+    sim.run(3)
+    agent = sim.agents[0]
+    agent.survivors.homes = ("ann-4001",)
+    drain(sim, mark_gone=True, lose=("results", "all-volumes", "home:bob-4002"))
+    sim.run(5)
+    agent.crash(machine=False)
+    agent.start()
+    fail_over(sim)
+    sim.run(10)
+
+    assert "homes/ann-4001" in problems(sim)["removal-held"]["text"]
+    assert problems(sim)["removal-held"]["command"].endswith("--lose home:ann-4001")
+    if way_out == "emptied":
+        agent.survivors.homes = ()
+    else:
+        drain(sim, mark_gone=True, lose=("home:ann-4001",))
+    until_gone(sim)
+
+
+@pytest.mark.parametrize("is_ephemeral", [False, True])
+def test_a_home_holds_a_permanent_host_also_without_a_drain(is_ephemeral: bool) -> None:
+    sim = cluster(0)
+    agent = sim.add_agent(settings={"ephemeral": is_ephemeral, "gc_interval_ms": 5_000})
+    agent.survivors.homes = ("ann-4001",)
+    sim.run(20)
+
+    assert ask(sim, MarkAgentGone(ID, agent.agent_id, ()), "cluster").ok == is_ephemeral
+
+
 @pytest.mark.parametrize("mark_gone", [False, True])
 def test_announced_losses_blame_neither_batch_nor_service(mark_gone: bool) -> None:
     sim = cluster(1)

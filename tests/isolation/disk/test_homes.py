@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.isolation.disk.homes import Homes
+from mesos_actor.isolation.disk.own_files import find_used_homes
 from mesos_actor.isolation.host_paths.accounts import Owner
 from mesos_actor.isolation.pipeline.isolator import IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
@@ -54,6 +55,28 @@ class Host:
 
     def log(self, event: str, level: str = "info", **fields: Any) -> None:
         assert event == "home_full"
+
+
+@pytest.mark.parametrize(
+    ("path", "is_own"),
+    [
+        (".cache/mesos-actor/values/v", False),
+        (".local/share/uv/python/bin", False),
+        ("model.pt", True),
+        (".ssh/key", True),
+        (".local/share/notes", True),
+        ("project/.cache/data", True),
+    ],
+)
+def test_a_home_is_in_use_if_it_holds_more_than_caches(tmp_path: Path, path: str, is_own: bool) -> None:
+    assert find_used_homes(tmp_path) == ()
+    home = Path(Host(tmp_path).launch("ann"))
+    (home / path).parent.mkdir(parents=True, exist_ok=True)
+    assert find_used_homes(tmp_path) == ()
+
+    (home / path).write_text("x")
+
+    assert find_used_homes(tmp_path) == ((home.name,) if is_own else ())
 
 
 def test_growth_beyond_the_limit_ends_the_users_tasks_also_after_a_restart(tmp_path: Path) -> None:

@@ -182,6 +182,8 @@ class ArchiveAnswer(Message, frozen=True):
     """Set if a read has found its piece."""
     workdir: Id[str] = ""
     """Set if the request was about this workdir."""
+    knows_cause: bool = False
+    """Whether the store lacks a file, and the answer says why."""
 
 
 Ending = Literal["", "expired", "deleted"]

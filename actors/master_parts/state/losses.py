@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from pathlib import PurePosixPath
 
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.protocol.messages.hosts import ALL_VOLUMES, HOME_PREFIX, RESULTS
@@ -24,7 +23,7 @@ def volumes_at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str])
 def _homes_at_stake(agent: AgentEntry, accepted: Collection[str]) -> dict[str, str]:
     homes = () if agent.info.ephemeral else agent.homes
     return {
-        HOME_PREFIX + name: f"a member's files in {PurePosixPath(agent.info.work_dir, 'homes', name)}"
+        HOME_PREFIX + name: f"a member's files in {agent.info.work_dir}/homes/{name}"
         for name in homes
         if HOME_PREFIX + name not in accepted
     }

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from mesos_actor.features.results.shell.changes import Change
 from mesos_actor.features.results.upload import UNLISTED
-from mesos_actor.protocol.messages.containers import NOT_SAVED, REMOVED, FileList
+from mesos_actor.protocol.messages.containers import REMOVED, FileList
 from mesos_actor.protocol.messages.values import DirectoryEntry
 from mesos_actor.runtime.removal_text import DELETED, utc_text
 
@@ -25,7 +25,7 @@ def explain_ending(change: Change) -> str:
 
 
 def explain_absence(pages: Pages, path: str) -> str:
-    """Return the error for a path of which a saved sandbox has no piece."""
+    """Return why a saved sandbox has no piece of a path; empty if that is not known."""
     directory = ""
     for name in path.split("/"):
         entries = _read_directory(pages, directory)
@@ -33,11 +33,11 @@ def explain_absence(pages: Pages, path: str) -> str:
             break
         if name not in entries:
             note = pages(UNLISTED, "0")
-            return note.error if note else NOT_SAVED
+            return note.error if note else ""
         if stat.S_ISLNK(entries[name].mode):
             return BEHIND_LINK
         directory = f"{directory}/{name}".removeprefix("/")
-    return NOT_SAVED
+    return ""
 
 
 def _read_directory(pages: Pages, path: str) -> dict[str, DirectoryEntry] | None:

@@ -162,7 +162,8 @@ class CatchUp:
                 if sandbox.has_declared:  # shortened logs are kept only while there is space
                     problem = problem or refusal
 
-            epoch, after = page.epoch, page.sandboxes[-1].number
+            epoch = page.epoch
+            after = page.sandboxes[-1].number
             if not problem:
                 self._cursors[peer] = (epoch, after)
 

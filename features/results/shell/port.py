@@ -51,9 +51,10 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.space import UNLIMITED_BYTES
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 
+_OF_CATCH_UP = (CopyResults, ListChanges, ChangesListed, ReadPieces, PiecesRead)
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (AskArchive, ArchiveAnswer, CollectWorkdirs, AskSavedJobs, SavedJobs), Sender.KEY_HOLDER
-) | dict.fromkeys((CopyResults, ListChanges, ChangesListed, ReadPieces, PiecesRead), Sender.KEY_HOLDER)
+    (AskArchive, ArchiveAnswer, CollectWorkdirs, AskSavedJobs, SavedJobs, *_OF_CATCH_UP), Sender.KEY_HOLDER
+)
 """The messages that the port accepts, and who may send each."""
 MAX_SAVES = 32
 """The most open save requests of all agents. Further ones are dropped, and their senders repeat them."""
@@ -102,7 +103,7 @@ class _Poll(Struct, eq=False):
         is_final = self.is_late or len(answers) > len(self.peers)
         saves = [answer.answer for answer in answers if isinstance(answer.answer, ResultsSaved)]
         if not saves:
-            return max(answers, key=_knows_cause) if is_final else None
+            return max(answers, key=lambda answer: answer.knows_cause) if is_final else None
 
         reasons = dict(pair for save in saves for pair in save.refused)
         refusals = Counter(name for save in saves for name, _ in save.refused)
@@ -328,7 +329,9 @@ class ResultsPort:
         found = store.find(request)
         if found is not None:
             return answer(*found)
-        error = store.explain_absence(request)
+        cause = store.explain_absence(request)
+        answer = partial(answer, knows_cause=bool(cause))
+        error = cause or NOT_SAVED
         if isinstance(request, ReadFile):
             return answer(FileData(request.operation_id, 0, 0, error=error, problem="not-saved"))
         return answer(FileList(request.operation_id, error=error, problem="not-saved"))
@@ -355,11 +358,6 @@ class ResultsPort:
             then(result)
 
         self._database.run(reading=False, work=work, then=done)
-
-
-def _knows_cause(result: ArchiveAnswer) -> bool:
-    """Whether a master that lacks a file can say why."""
-    return isinstance(result.answer, FileData | FileList) and result.answer.error != NOT_SAVED
 
 
 def _workdir_saved(question: AskArchive, request: SendWorkdir, problem: str) -> ArchiveAnswer:

@@ -28,7 +28,7 @@ from mesos_actor.features.results.workdirs import INCOMPLETE, WORKDIRS
 from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.bounds import MAX_FEW
-from mesos_actor.protocol.messages.containers import NOT_SAVED, STREAMS, FileData, FileList, ListFiles, ReadFile
+from mesos_actor.protocol.messages.containers import STREAMS, FileData, FileList, ListFiles, ReadFile
 from mesos_actor.protocol.messages.results import (
     CollectWorkdirs,
     Ending,
@@ -415,12 +415,12 @@ class ResultStore:
     # -- reads
 
     def explain_absence(self, request: ReadFile | ListFiles) -> str:
-        """Return the error for a request for which `find` has nothing."""
+        """Return why `find` has nothing for a request; empty if that is not known."""
         name = (request.agent_id, request.framework_id, request.container_id)
         if request.agent_id != WORKDIRS and (state := self._state_of(name)):
             return explain_absence(partial(self._list, state.sandbox), normalize(request.path))
         change = self._changes.find(name) or self._changes.find(_whole_job(request.framework_id))
-        return explain_ending(change) if change and change.ending else NOT_SAVED
+        return explain_ending(change) if change and change.ending else ""
 
     def find(self, request: ReadFile | ListFiles) -> tuple[FileData | FileList, FrameworkInfo] | None:
         """Return the answer and the sandbox's owner; None if this master lacks the piece."""

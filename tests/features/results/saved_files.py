@@ -1,16 +1,35 @@
-"""Reads saved results from the leader of a simulated cluster."""
+"""Leaves results in a simulated cluster, and reads the saved ones from its leader."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.testing import SimCluster
-from tests.features.jobs.job_cluster import answer_to
+from tests.features.jobs.job_cluster import answer_to, outcome, rows, submit
+from tests.simulation.cluster.drain_scene import load
 
 ID = OperationId("id")
+CONTENT = bytes(range(251)) * 3_000
+
+
+def batch(sim: SimCluster, command: list[str], **fields: Any) -> FrameworkId:
+    return submit(
+        sim, "batch", {"name": "etl", "output_marker": ".m", "task": [{"name": "t", "command": command, **fields}]}
+    )
+
+
+def leave_results(sim: SimCluster, **fields: Any) -> list[Any]:
+    """Run two tasks that declare a file each, and return their rows."""
+    job = batch(sim, ["sleep", "2"], instances=2, output_files=["r%2a=/out/%a"], **fields)
+    sim.until(lambda: sum(load(sim)) == 2)
+    for (framework_id, _), files in sim.agents[0].survivors.files.items():
+        if framework_id == job:
+            files.update(r00=CONTENT, r01=CONTENT, stdout=CONTENT)
+    assert outcome(sim, job) == "finished"
+    return rows(sim, "tasks")
 
 
 def read(sim: SimCluster, task: Any, path: str, principal: str = "ann") -> bytes | str:

@@ -19,9 +19,8 @@ from mesos_actor.protocol.messages.results import ReadPieces, ResultPiece
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.simulation.world.plan import SeededPlan
 from mesos_actor.testing import Chances, SimCluster, cluster
-from tests.features.results.saved_files import ID, read, until_gone
-from tests.features.results.test_leaving import CONTENT, leave_results
-from tests.features.results.test_store import AGENT, JOB, has, save
+from tests.features.results.saved_files import CONTENT, ID, leave_results, read, until_gone
+from tests.features.results.small_store import AGENT, JOB, has, save
 from tests.raft.changes import Administrator
 from tests.simulation.cluster.drain_scene import drain
 

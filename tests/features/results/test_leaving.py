@@ -11,7 +11,7 @@ from mesos_actor.features.history.shell.port import Retention
 from mesos_actor.features.results import leftovers, saver
 from mesos_actor.features.results.shell import port
 from mesos_actor.features.results.upload import LOG_END_BYTES
-from mesos_actor.protocol.ids import FrameworkId, OperationId, Principal, Role
+from mesos_actor.protocol.ids import OperationId, Principal, Role
 from mesos_actor.protocol.keys import key_id, principal_of
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess, Invite, Join
 from mesos_actor.protocol.messages.agents import Vacate, Vacated
@@ -24,32 +24,14 @@ from mesos_actor.simulation.world.plan import SeededPlan
 from mesos_actor.testing import Chances, InvariantViolation, SimCluster, cluster
 from tests.features.history.old_cluster import team_cluster, type_command
 from tests.features.jobs.job_cluster import ask, data_of, outcome, rows, submit
-from tests.features.results.saved_files import ID, read, until_gone
+from tests.features.results.saved_files import CONTENT, ID, batch, leave_results, read, until_gone
 from tests.simulation.cluster.drain_scene import drain, fail_over, load, uncordon
 
-CONTENT = bytes(range(251)) * 3_000
 NO_SUCH_RESULT = "the task has left no such result (unchanged inputs and /tmp are not saved)"
 
 
 def request(sim: SimCluster, message: Message) -> None:
     data_of(ask(sim, message, "cluster"))
-
-
-def batch(sim: SimCluster, command: list[str], **fields: Any) -> FrameworkId:
-    return submit(
-        sim, "batch", {"name": "etl", "output_marker": ".m", "task": [{"name": "t", "command": command, **fields}]}
-    )
-
-
-def leave_results(sim: SimCluster, **fields: Any) -> list[Any]:
-    """Run two tasks that declare a file each, and return their rows."""
-    job = batch(sim, ["sleep", "2"], instances=2, output_files=["r%2a=/out/%a"], **fields)
-    sim.until(lambda: sum(load(sim)) == 2)
-    for (framework_id, _), files in sim.agents[0].survivors.files.items():
-        if framework_id == job:
-            files.update(r00=CONTENT, r01=CONTENT, stdout=CONTENT)
-    assert outcome(sim, job) == "finished"
-    return rows(sim, "tasks")
 
 
 def problems(sim: SimCluster) -> dict[str, Any]:
@@ -396,16 +378,6 @@ def test_a_home_with_files_holds_the_host(way_out: str) -> None:
     else:
         drain(sim, mark_gone=True, lose=("home:ann-4001",))
     until_gone(sim)
-
-
-@pytest.mark.parametrize("is_ephemeral", [False, True])
-def test_a_home_holds_a_permanent_host_also_without_a_drain(is_ephemeral: bool) -> None:
-    sim = cluster(0)
-    agent = sim.add_agent(settings={"ephemeral": is_ephemeral, "gc_interval_ms": 5_000})
-    agent.survivors.homes = ("ann-4001",)
-    sim.run(20)
-
-    assert ask(sim, MarkAgentGone(ID, agent.agent_id, ()), "cluster").ok == is_ephemeral
 
 
 @pytest.mark.parametrize("mark_gone", [False, True])

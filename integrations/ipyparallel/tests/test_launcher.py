@@ -48,16 +48,12 @@ def test_the_quickstart_runs_on_both_agents_and_the_key_is_in_a_private_file() -
         assert sorted(tasks[one] for one in rc[:].apply_sync(os.getenv, "MESOS_TASK_ID")) == ["agent0", "agent1"]
         path = Path(rc[0].apply_sync(os.getenv, "MESOS_SANDBOX"), "engine.json")
         assert path.stat().st_mode & 0o777 == 0o600
-        key = json.loads(path.read_text())["key"]
+        key = json.loads(path.read_text())["curve_serverkey"]
         assert key and not command_lines(key)
         assert key not in Path(f"/proc/{rc[0].apply_sync(os.getpid)}/environ").read_text()
 
 
-def test_engines_are_interrupted_and_restarted_over_curve(
-    two_agents: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("IPP_ENABLE_CURVE", "1")
-
+def test_engines_are_interrupted_and_restarted(two_agents: LocalCluster, tmp_path: Path) -> None:
     async def main() -> None:
         cluster = cluster_of(1, job_options={"cwd": str(tmp_path)})
         async with cluster as rc:
@@ -83,10 +79,10 @@ def test_options_arrive_and_the_environment_stays_as_it_is(tmp_path: Path) -> No
         assert [time_limit_ms(task) for task in live_tasks()] == [3_600_000]
 
 
-def test_an_old_setting_is_refused() -> None:
-    cluster = cluster_of(1, mem_mb=1)
+def test_a_key_outside_job_options_is_refused() -> None:
+    cluster = cluster_of(1, mem=1)
     try:
-        with pytest.raises(InvalidInput, match="give 'mem' in job_options"):
+        with pytest.raises(InvalidInput, match=r"mem: .* give it in job_options"):
             cluster.start_cluster_sync()
     finally:
         cluster.stop_cluster_sync()

@@ -128,10 +128,11 @@ def join_with_wrong_secret(executor: psutil.Process) -> str:
 
 
 def test_a_notebook(two_agents: LocalCluster, caplog: pytest.LogCaptureFixture) -> None:
-    conf = QUICK | {"spark.dynamicAllocation.maxExecutors": "1", "spark.network.crypto.enabled": "true"}
+    conf = QUICK | {"spark.dynamicAllocation.maxExecutors": "1"}
     conf["spark.dynamicAllocation.shuffleTracking.timeout"] = "30s"
     with mesos_actor_spark.session("notes", conf, time_limit="1h") as spark:
         assert not live_tasks()
+        assert spark.conf.get("spark.network.crypto.enabled") == "true"
         with pytest.raises(LocalError, match="has a SparkSession already"):
             mesos_actor_spark.session()
 

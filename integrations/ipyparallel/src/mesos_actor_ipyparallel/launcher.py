@@ -30,6 +30,10 @@ DETACHED_TIMEOUT_S = 365 * 86_400
 """The failover timeout of engines that outlive this program."""
 POLL_S = 0.5
 
+# The controller decides on encryption, and starts before any engine launcher exists. `Cluster` imports this module
+# earlier, and passes our environment on.
+os.environ.setdefault("IPP_ENABLE_CURVE", "1")
+
 
 class MesosActorEngineSetLauncher(EngineLauncher):
     """Runs each engine of a set as a task. The controller runs where its own launcher puts it."""
@@ -110,6 +114,8 @@ class MesosActorEngineSetLauncher(EngineLauncher):
             chmod 600 "$MESOS_SANDBOX/{CONNECTION_FILE}" && exec "$@" --file "$MESOS_SANDBOX/{CONNECTION_FILE}" 2>&1"""
         if index == 0 and json.loads(connection)["interface"].startswith("tcp://127."):
             self.log.warning("Only engines on this host reach the controller; for others, set Cluster.controller_ip")
+        if index == 0 and not json.loads(connection).get("curve_serverkey"):
+            self.log.warning("This controller does not encrypt its links; start it with IPP_ENABLE_CURVE=1")
         return commands.start(
             ["/bin/sh", "-c", script, "ipengine", *map(escaped, self.args)],
             name="ipengine",

@@ -40,6 +40,10 @@ _DEFAULTS = {
     "spark.storage.decommission.enabled": "true",
     # With Spark's 30 s, an executor outlasts the grace of a preemption.
     "spark.storage.decommission.replicationReattemptInterval": "1s",
+    "spark.network.crypto.enabled": "true",
+    # Spark recommends this key exchange, and keeps a weaker default only for old peers.
+    "spark.network.crypto.authEngineVersion": "2",
+    "spark.network.crypto.saslFallback": "false",
     # The UI has no login.
     "spark.ui.killEnabled": "false",
     "spark.ui.threadDumpsEnabled": "false",
@@ -74,6 +78,9 @@ def _with_defaults(given: Mapping[str, str]) -> dict[str, str]:
             raise InvalidInput(f"{key}: this cannot be set on a mesos-actor cluster; leave it out")
 
     properties = dict(_DEFAULTS)
+    if tuple(map(int, importlib.metadata.version("pyspark").split(".")[:2])) >= (4, 3):
+        # Unlike Spark's default, this cipher detects changed messages. It was broken before: SPARK-56227.
+        properties["spark.network.crypto.cipher"] = "AES/GCM/NoPadding"
     if "spark.storage.decommission.fallbackStorage.path" in given:
         properties["spark.dynamicAllocation.shuffleTracking.enabled"] = "false"
         properties["spark.storage.decommission.fallbackStorage.cleanUp"] = "true"

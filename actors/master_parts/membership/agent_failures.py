@@ -383,6 +383,8 @@ class AgentFailures(TermPart):
             entry.access_digest = message.access_digest
             entry.keys_digest = message.keys_digest
             entry.has_unsaved_results = message.has_unsaved_results
+            if message.homes is not None and not entry.drained:  # a delayed Pong must not overrule Vacated
+                entry.homes = message.homes
             apply_slow_starts(ctx, self.cluster, entry, message.slow_starts)
             entry.idle_tasks = message.idle_tasks
             self.cluster.speeds.disks.note(entry.agent_id, message.syncs)

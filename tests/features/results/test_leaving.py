@@ -380,6 +380,18 @@ def test_a_home_with_files_holds_the_host(way_out: str) -> None:
     until_gone(sim)
 
 
+@pytest.mark.parametrize("is_ephemeral", [False, True])
+def test_a_home_holds_a_permanent_host_also_without_a_drain(is_ephemeral: bool) -> None:
+    sim = cluster(0)
+    agent = sim.add_agent(settings={"ephemeral": is_ephemeral, "gc_interval_ms": 5_000})
+    agent.survivors.homes = ("ann-4001",)
+    sim.run(20)
+
+    answer = ask(sim, MarkAgentGone(ID, agent.agent_id, ()), "cluster")
+
+    assert ("--lose home:ann-4001" in answer.text) != is_ephemeral
+
+
 @pytest.mark.parametrize("mark_gone", [False, True])
 def test_announced_losses_blame_neither_batch_nor_service(mark_gone: bool) -> None:
     sim = cluster(1)

@@ -254,7 +254,8 @@ def test_status_says_that_a_pool_pays_for_a_host_whose_results_do_not_fit() -> N
     store: Any = sim.masters[0].host.port("results")
     store.retention = Retention(store.retention.max_age_us, 1)
     job = batch(sim, 1, command=["echo", "a result"])
-    sim.until(lambda: "pool-held" in problems(sim), within_s=600)
+    sim.run(60)
+    assert "pool-held" in problems(sim)
     assert has_finished(sim, job) and len(sim.cloud.running) == 1
 
     store.retention = Retention(store.retention.max_age_us, 1 << 20)

@@ -64,6 +64,7 @@ FLAGS = (
     "mesos-actor/revocable",
     "mesos-actor/stable-identities",
     "mesos-actor/workers",
+    "passed-variables-kept",
 )
 """The labels of which only the presence counts."""
 NAMES = (
@@ -83,7 +84,7 @@ NAMES = (
     "variables-left-at-home",
 )
 """The labels whose values are only compared, looked up or shown, so that every text is valid."""
-DOCUMENTS = ("mesos-actor/notify", "mesos-actor/output", "slurm/options", "slurm/request")
+DOCUMENTS = ("mesos-actor/notify", "mesos-actor/output", "mesos-actor/stands-for", "slurm/options", "slurm/request")
 """The labels whose values have a format that a feature defines. Their readers must expect any text."""
 OF_TASKS = ("mesos-actor/checkpoint-from", "mesos-actor/exclusive", "mesos-actor/may-requeue")
 """The labels of a task. Their values are at most shown."""

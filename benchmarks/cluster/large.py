@@ -77,7 +77,8 @@ class Site:
 
         self.users = [cluster.file(f"user{number}") for number in range(users)]
         for key_dir in self.users:
-            cluster.ok("access", "set", key_dir.name, "--users", ":agent", "--roles", "*", "--rights", "view")
+            rule = ("access", "set", key_dir.name, "--users", ":agent", "--roles", "*", "--rights", "view")
+            subprocess.check_output([sys.executable, "-m", "mesos_actor", *rule], env=cluster.environment())
             (cluster.key_dir / "authorized" / f"{key_dir.name}.pub").write_text(create_client_key(key_dir))
             shutil.copy(cluster.key_dir / "cluster.pub", key_dir)
 

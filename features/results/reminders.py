@@ -42,7 +42,7 @@ TIMER = "old-results"
 FIRST_POLL_US = 300 * SECOND_US
 """How long after its election a leader asks the stores."""
 POLL_US = 3_600 * SECOND_US
-"""The longest interval at which the stores are asked."""
+"""The usual interval at which the stores are asked."""
 MAX_JOBS = 20
 """The most jobs that get a problem of each kind, so that they do not crowd out other problems."""
 MASTERS = "the masters"
@@ -82,7 +82,8 @@ class Reminders(ProblemSource):
     def on_timer(self, ctx: Context, _rest: str) -> None:
         self._reports = {name: report for name, report in self._reports.items() if name in self._cluster.agents}
         self._poll(ctx)
-        self._poll_later(ctx, POLL_US)
+        # Where the check for failed hosts is rarer still, as in a replay of weeks, so is the check for missed copies.
+        self._poll_later(ctx, max(POLL_US, self._tables.settings.ping_interval_ms * 1_000))
 
     def _poll(self, ctx: Context) -> None:
         if parse_release(self._cluster.finished_release) >= Release(0, 8):

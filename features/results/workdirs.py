@@ -187,7 +187,9 @@ def workdir_reply(message: ArchiveAnswer) -> OperationResult | WorkdirPiece:
     if isinstance(answer, FileData):
         return WorkdirPiece(answer.operation_id, answer.data, answer.error)
 
-    assert isinstance(answer, ResultsSaved)
+    if not isinstance(answer, ResultsSaved):
+        return OperationResult(answer.operation_id, ok=False, reason="invalid", text="workdir: it cannot be listed")
+
     problem = next((text for _, text in answer.refused), "")
     if problem in ("", INCOMPLETE):
         return OperationResult(answer.operation_id, ok=True, reason=problem or "exists", data=message.workdir.encode())

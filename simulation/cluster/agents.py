@@ -416,7 +416,10 @@ class SimAgent:
         Args:
             launch: The agent's request to start a container.
         """
-        executor_id = launch.env[environment.EXECUTOR_ID]
+        executor_id = launch.env.get(environment.EXECUTOR_ID)
+        if executor_id is None:  # like a real one, it cannot register
+            return
+
         self.executor_principals[f"executor:{launch.container_id}"] = (launch.framework_id, executor_id)
         if launch.command.argv in ((PROGRAM,), (NATIVE_PROGRAM,)):
             kind = HttpExecutor if launch.command.argv == (PROGRAM,) else NativeExecutor

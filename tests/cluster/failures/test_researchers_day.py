@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.members import UNIX_USER
+from tests.cluster.members import UNIX_USER, can_have_members
 from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until, why_impossible
 
 PAGE = Path(__file__).parents[3] / "docs" / "work" / "ssh.md"
@@ -53,6 +53,8 @@ def runs(host: Host, command: str) -> bool:
 def test_the_training_outlasts_the_laptops_network_and_the_agent(away_s: int, cluster_keys: Path) -> None:
     if why := why_impossible():
         pytest.skip(why)
+    if not can_have_members():
+        pytest.skip("needs root, and a Python that other users can run")
     if not all(map(shutil.which, ("ssh", "rsync", "tmux", "git", "pgrep"))):
         pytest.skip("needs OpenSSH, rsync, tmux, git and pgrep")
     morning, afternoon = PAGE.read_text().split("## Lose the network")

@@ -101,10 +101,8 @@ def test_a_command_ends_when_nobody_reads_its_output(lab: Cluster) -> None:
 
 
 def test_another_user_does_not_get_in(lab: Cluster) -> None:
-    # A team's job is hidden from eve, so ssh cannot connect. She sees an operator's job, and its agent refuses her.
-    status = 255 if can_have_members() else 125
-
-    ended = run(lab, "ssh", "-F", str(lab.directory / "config-of-eve"), "Dev.mesos", "echo in", status=status)
+    # The job is hidden from eve, so ssh cannot connect.
+    ended = run(lab, "ssh", "-F", str(lab.directory / "config-of-eve"), "Dev.mesos", "echo in", status=255)
 
     assert ended.stdout == b""
     assert ended.stderr[:12] == b"mesos-actor:"

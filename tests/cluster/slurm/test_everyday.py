@@ -29,7 +29,7 @@ def run(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterato
 
     def run_script(script: str) -> list[str]:
         # A member's task has its own /tmp.
-        with tempfile.TemporaryDirectory(dir="/run" if can_have_members() else None) as shared:
+        with tempfile.TemporaryDirectory(dir="/run" if can_have_members() else sys.prefix) as shared:
             Path(shared).chmod(0o755)
             output, errors = run_case(f"{FUNCTIONS}chmod 777 .\n{script}", Path(shared, "case"), env, limit_s=90)
         assert not errors, output + errors

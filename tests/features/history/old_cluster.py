@@ -29,6 +29,7 @@ from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.history import DAY_US, HistoryRows
 from mesos_actor.protocol.messages.registry import CollectRecords, FrameworkRecord
+from mesos_actor.runtime import progress
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.testing import SimCluster, cluster
@@ -201,6 +202,7 @@ def type_command(sim: SimCluster, line: str, principal: str = "ann") -> Typed:
     output = io.TextIOWrapper(io.BytesIO(), write_through=True)
     with pytest.MonkeyPatch.context() as patch, contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
         patch.setattr(Connection, "client", connect)
+        patch.setattr(progress._line, "told", None)  # a new process has told nothing yet
         for module in (ended, sacct):
             patch.setattr(module, "time", SimpleNamespace(time=now.timestamp))
         patch.setattr(events, "period_us", lambda since, until, _now: period_us(since, until, now))

@@ -12,7 +12,10 @@ from mesos_actor.actors.master_parts.state.key_table import KeyTable
 from mesos_actor.features.jobs.report.builder import ReportBuilder
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.protocol.access import Access
+from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.testing import cluster, workload
+from tests.features.jobs.job_cluster import ask, data_of
 
 AT_US = 2 * SECOND_US
 BATCH = workload.sleepers(2, 100)
@@ -27,6 +30,9 @@ MISTAKES = [
 
 def visit(step: workload.AnyStep) -> None:
     sim = cluster(agents=1)
+    if isinstance(step, workload.InviteGuest):  # nobody is invited without the access table
+        rule = AccessRule("ann", users=("ann",), roles=(Role("*"),))
+        data_of(ask(sim, ChangeAccess(OperationId("table"), (rule,), enforced=True), "cluster"))
     sim.play([workload.RunJob(0, BATCH, "ann"), step])
     sim.run(8)
 

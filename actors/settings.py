@@ -133,6 +133,11 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
         """How long an agent may be silent before it is marked unreachable."""
         return self.ping_interval_ms * self.max_missed_pings
 
+    def chore_interval_us(self, usual_us: int) -> int:
+        """Return the interval of a regular chore. None is more frequent than the pings, which a replay of weeks makes
+        rare."""
+        return max(usual_us, self.ping_interval_ms * 1_000)
+
 
 class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """Settings of the agent. Durations are in milliseconds. The containerizer's settings are in ContainerSettings."""

@@ -82,8 +82,7 @@ class Reminders(ProblemSource):
     def on_timer(self, ctx: Context, _rest: str) -> None:
         self._reports = {name: report for name, report in self._reports.items() if name in self._cluster.agents}
         self._poll(ctx)
-        # Where the check for failed hosts is rarer still, as in a replay of weeks, so is the check for missed copies.
-        self._poll_later(ctx, max(POLL_US, self._tables.settings.ping_interval_ms * 1_000))
+        self._poll_later(ctx, self._tables.settings.chore_interval_us(POLL_US))
 
     def _poll(self, ctx: Context) -> None:
         if parse_release(self._cluster.finished_release) >= Release(0, 8):

@@ -338,7 +338,7 @@ class RegistryClient(TermPart):
         before_us = ctx.now_us - self.settings.registry_max_age_ms * 1_000
         self.propose(ctx, "collect", CollectRecords(before_us))
         self.cluster.forget_unused_usages()
-        self.timers.arm(ctx, "collect", COLLECT_INTERVAL_US)
+        self.timers.arm(ctx, "collect", self.settings.chore_interval_us(COLLECT_INTERVAL_US))
 
     @after_commit(CollectRecords)
     def collected(self, ctx: Context, operation: Operation, committed: Committed) -> None:

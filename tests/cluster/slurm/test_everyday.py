@@ -73,7 +73,7 @@ def test_a_request_has_the_login_name_and_its_job_the_name_of_the_key(run: Run) 
     names, request = run(f"LOGNAME=ubuntu run --wrap '{command}'")
 
     assert '"user":"ubuntu"' in request
-    assert names == ("alice:ads" if can_have_members() else "alice:")
+    assert names == "alice:ads"
 
 
 SALLOC = """

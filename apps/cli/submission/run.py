@@ -191,10 +191,10 @@ class Foreground(InstanceScheduler):
     def _output_limit(self) -> OutputLimit:
         """Return the limit under which no wanted output is lost. A task can wait for us, as at a pipe, only if we read
         both streams while it runs."""
-        stdout, stderr = self.task_spec.stdout, self.task_spec.stderr
-        if stdout == DISCARD and stderr in ("", DISCARD):  # no result is wanted, and what is thrown away may be endless
+        spec = self.task_spec
+        if spec.stdout == DISCARD and spec.stderr in ("", DISCARD):  # no result is wanted, and the rest may be endless
             return OutputLimit()
-        if self.follows and DISCARD not in (stdout, stderr):
+        if self.follows and DISCARD not in (spec.stdout, spec.stderr):
             return OutputLimit(is_attached=True)
         return OutputLimit(file_bytes=MAX_FILE_BYTES)
 

@@ -47,8 +47,9 @@ def teams_request(before: Teams, after: Teams, *, dry_run: bool = False, force: 
 
 
 def ask_key_holders(cluster: Connection) -> set[str]:
-    """The people who have a valid key or an open invitation."""
-    return {row["name"] for row in cluster.query("keys") if row["kind"] == "user" and row["source"] != "expired"}
+    """The people who have a valid key or an open invitation. A job's key is no person's."""
+    rows = cluster.query("keys")
+    return {row["name"] for row in rows if row["kind"] == "user" and row["source"] not in ("job", "expired")}
 
 
 def ask_revocable_people(cluster: Connection) -> set[str]:

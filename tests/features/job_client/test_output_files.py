@@ -125,7 +125,7 @@ def test_a_result_is_fetched_although_a_new_leader_has_not_heard_of_its_tasks_en
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, state: str
 ) -> None:
     async def copy_out(
-        sandbox: Any, _source: str, target: str, _set_aside: Any, *, is_exact: bool, put_in_place: Any
+        sandbox: Any, _source: str, target: str, _set_aside: Any, *, is_exact: bool, put_in_place: Any, on_left_out: Any
     ) -> None:
         Path(target).write_text(sandbox.task_id)
 

@@ -14,8 +14,8 @@ Holders of the cluster's key may do everything. docs/operate/teams.md describes 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -394,6 +394,12 @@ def is_group(rule: AccessRule) -> bool:
 def people_in(table: AccessTable) -> set[str]:
     """The people who have a rule, or are members of a team."""
     return {name for rule in table.rules for name in (rule.members if is_group(rule) else (rule.name,))}
+
+
+def key_holders(rows: Iterable[Mapping[str, Any]]) -> set[str]:
+    """Return the people who have a valid key or an open invitation, from the rows of the query `keys`. A job's key is
+    no person's."""
+    return {row["name"] for row in rows if row["kind"] == "user" and row["source"] not in ("job", "expired")}
 
 
 def _with_own_user(principal: str, grant: Grant) -> Grant:

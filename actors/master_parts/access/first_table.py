@@ -16,7 +16,7 @@ from mesos_actor.actors.composition import on_event
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.registry_client import RegistryClient
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
-from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, Access, first_role, people_in
+from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, Access, first_role, key_holders, people_in
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.keys import PRINCIPAL_NAME
@@ -36,9 +36,7 @@ NEEDS_TABLE = "A user needs a team, or would run tasks as whoever runs each agen
 
 def users_of(cluster: ClusterState, now_us: int) -> list[str]:
     """Return the people who have a key or an open invitation."""
-    rows = (row for row in cluster.keys.rows(now_us) if row["kind"] == "user")
-    names = {row["name"] for row in rows if row["source"] not in ("job", "expired")}
-    return sorted(name for name in names if _can_have_rule(name))
+    return sorted(filter(_can_have_rule, key_holders(cluster.keys.rows(now_us))))
 
 
 def switch_off_error(cluster: ClusterState, now_us: int) -> str | None:

@@ -16,7 +16,7 @@ from mesos_actor.features.job_client.shell.access_warnings import (
 )
 from mesos_actor.features.job_client.shell.job_file import JobFile
 from mesos_actor.features.job_client.shell.team_file import format_difference, read_teams
-from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, Access, people_in
+from mesos_actor.protocol.access import AGENT_USER, GROUP_PREFIX, Access, key_holders, people_in
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ApplyTeams, Teams
@@ -47,9 +47,8 @@ def teams_request(before: Teams, after: Teams, *, dry_run: bool = False, force: 
 
 
 def ask_key_holders(cluster: Connection) -> set[str]:
-    """The people who have a valid key or an open invitation. A job's key is no person's."""
-    rows = cluster.query("keys")
-    return {row["name"] for row in rows if row["kind"] == "user" and row["source"] not in ("job", "expired")}
+    """The people who have a valid key or an open invitation."""
+    return key_holders(cluster.query("keys"))
 
 
 def ask_revocable_people(cluster: Connection) -> set[str]:
@@ -187,7 +186,7 @@ def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: b
 
     # These are asked first, since the file may take away the right to ask.
     warn_of_agents(cluster, after.table)
-    key_holders = ask_key_holders(cluster)
+    holders = ask_key_holders(cluster)
     revocable = ask_revocable_people(cluster)
     if dry_run:
         tell("nothing was changed" + ("; applying this file needs --force" if losses else ""))
@@ -198,7 +197,7 @@ def apply_teams(cluster: Connection, source: JobFile, *, dry_run: bool, force: b
     tell(f"the teams are now as {source.name} says")
     if after.table.enforced and not before.table.enforced:
         tell("from now on, whoever is not in the file can start nothing")
-    for name in sorted(people_in(after.table) - people_in(before.table) - key_holders):
+    for name in sorted(people_in(after.table) - people_in(before.table) - holders):
         tell(f"{name} has no key yet: {command('invite', 'user', name)}")
     for name in sorted((people_in(before.table) - people_in(after.table)) & revocable):
         tell(f"{name} still has a key; revoke it: {command('team', 'remove', name)}")

@@ -39,7 +39,11 @@ def stores() -> Iterator[Stores]:
 def follow(store: ResultStore, other: ResultStore, before_us: int = 0, max_bytes: int = 48_000) -> list[str]:
     """Return the outcome of each copy that `store` makes."""
     wanted = store.compare(other.list_changes(0), before_us)
-    return [store.copy(one, other.read_pieces(ReadPieces(ID, one)).pieces, max_bytes, 1 << 30) for one in wanted]
+    outcomes = []
+    for one in wanted:
+        pieces = other.read_pieces(ReadPieces(ID, one)).pieces
+        outcomes.append(store.copy(one, pieces, max_bytes, 1 << 30))
+    return outcomes
 
 
 def test_a_copy_keeps_its_age_and_its_fetch(stores: Stores) -> None:

@@ -22,7 +22,6 @@ from mesos_actor.actors.master_parts.chunks import ChunkedWork
 from mesos_actor.actors.master_parts.frameworks import Frameworks
 from mesos_actor.actors.master_parts.given_ports import GivenPorts
 from mesos_actor.actors.master_parts.image_lookups import ImageLookups
-from mesos_actor.actors.master_parts.inspection.former_volumes import list_former_volume
 from mesos_actor.actors.master_parts.inspection.journal_writer import JournalWriter
 from mesos_actor.actors.master_parts.inspection.queries import number_position
 from mesos_actor.actors.master_parts.inspection.release import list_release
@@ -61,7 +60,6 @@ from mesos_actor.actors.master_parts.term_metrics import TermMetrics
 from mesos_actor.actors.master_parts.volume_moves import VolumeMoves
 from mesos_actor.actors.master_parts.voluntary_stops import VoluntaryStops
 from mesos_actor.protocol.errors import InternalError
-from mesos_actor.protocol.former_volumes import FORMER_VOLUME_QUERY
 from mesos_actor.protocol.ids import Address, Node
 from mesos_actor.protocol.job_keys import LIMITED_PRINCIPAL
 from mesos_actor.protocol.messages.base import Message
@@ -175,7 +173,6 @@ class LeaderTerm:
             self.extensions.add(create(self))
 
         self.operators.add_query(RELEASE_QUERY, (list_release, number_position))
-        self.operators.add_query(FORMER_VOLUME_QUERY, (list_former_volume, number_position))
         self.operators.add_query(CHECKPOINTS_QUERY, (self.checkpoints.query, number_position))
         self.operators.add_query(CHECKPOINT_HOSTS_QUERY, (self.checkpoints.query_hosts, number_position))
         kernel_parts = [part for part in vars(self).values() if isinstance(part, TermPart)]

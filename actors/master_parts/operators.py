@@ -125,7 +125,9 @@ class Operators(TermPart):
         elif self._is_full(framework, len(asked)) and message.operation_id not in asked:
             reason = "full"
             text = f"{len(asked)} instructions wait for this job; ask again later"
-        elif self._deliver(ctx, framework, Instruction(message.operation_id, sender, message.data)):
+        elif self._deliver(
+            ctx, framework, Instruction(message.operation_id, sender, message.data, self.cluster.finished_release)
+        ):
             self.instructions.setdefault(message.framework_id, {})[message.operation_id] = sender
             return
         else:

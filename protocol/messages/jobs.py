@@ -195,6 +195,8 @@ class JobPage(Value, frozen=True):
     restore: Restore = Restore()
     owner: str = ""
     """The principal with whose rights the job runs now."""
+    cluster_release: str = ""
+    """The release of the last finished upgrade, whose additions the job may store."""
 
 
 # -- between a scheduler process and its master ---------------------------------------------------------------------

@@ -476,6 +476,8 @@ class Instruction(Message, frozen=True):
     """The client that waits for the answer."""
     data: Data
     """The request, in a format of the framework's choice."""
+    cluster_release: Text = ""
+    """The release of the last finished upgrade, whose additions the framework may store."""
 
 
 class Posted(Message, frozen=True):

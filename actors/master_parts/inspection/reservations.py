@@ -6,10 +6,12 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
+from mesos_actor.actors.master_parts.inspection.former_volumes import former_volumes
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, amounts
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, users_of
 from mesos_actor.actors.master_parts.state.move_rules import Peer, is_held, is_listed, peer_of
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.operations import TransferReport, VolumeMove
 from mesos_actor.protocol.messages.registry import AgentRecord
 from mesos_actor.protocol.resources.bundle import Resource, Resources
@@ -56,7 +58,8 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
     the fields of `match` so that it passes the filter.
 
     `prefix` matches the start of an id. With it, the first row has the `state` `visible`. The access filter removes
-    that row together with the role's volumes, so the asker can tell hidden volumes from absent ones.
+    that row together with the role's volumes, so the asker can tell hidden volumes from absent ones. Its key `former`
+    names those that a service has left in a role which the asker may no longer use.
 
     A volume that is being moved is listed on its old host until the new one has taken over, and has the key `move`.
     From then on, until the old copy is deleted, it also has `moved_from`."""
@@ -67,7 +70,10 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
         return bool(volume_id) and volume_id.startswith(prefix) and role in (None, of_role)
 
     if prefix and after < (-1, 1):
-        yield "-1:1", {**match, "agent_id": "", "state": "visible"}.copy, 1
+        first: JsonObject = {**match, "agent_id": "", "state": "visible"}
+        if role and (former := former_volumes(view, role, prefix)):
+            first["former"] = former[:MAX_FEW]
+        yield "-1:1", first.copy, 1
     for number, agent in _agents(view, match, after):
         if isinstance(agent, AgentEntry) and agent.registered:
             for index, entry in enumerate(agent.total if agent.ledger else ()):

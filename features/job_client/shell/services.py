@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from mesos_actor.actors.master_parts.problems.problem import counted, named
 from mesos_actor.features.job_client.shell import advice, jobs
 from mesos_actor.features.job_client.shell.admission import admit
-from mesos_actor.features.job_client.shell.cluster_release import has_release
 from mesos_actor.features.job_client.shell.image_pins import ImagePins
 from mesos_actor.features.job_client.shell.rollouts import (
     WantedVersion,
@@ -25,8 +24,6 @@ from mesos_actor.features.jobs.specs.front_ends import SERVICE
 from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
-from mesos_actor.protocol.former_volumes import FORMER_VOLUME_QUERY
-from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.validation.mounts import missing_volume_error
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
@@ -46,7 +43,6 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
         if not _running(cluster, service.spec):
             with located(source, service.number):
                 service.spec.check_names()
-            _check_former_volumes(cluster, service.spec)
 
     # All are admitted first, so that a folder that is too large or a denied tag stops the file before any change.
     services = [_admit(cluster, service, dry_run) for service in services]
@@ -87,24 +83,12 @@ def _admit(cluster: Connection, service: Definition, dry_run: bool) -> Definitio
         find_owners_job=lambda: jobs.owners_job(_running(cluster, spec)),
         dry_run=dry_run,
     )
-    if not spec.has_image():
-        return service._replace(data=admitted.data)
-    return service._replace(data=_requiring_volumes(cluster, spec, admitted.data, pins.find_missing_volumes(spec)))
-
-
-def _requiring_volumes(
-    cluster: Connection, spec: ServiceSpec, data: dict[str, Any], missing: Sequence[str]
-) -> dict[str, Any]:
-    """Return the keys with `requires_volumes`, unless they leave a service running that was stored without it. Raises
-    InvalidInput if a new version lacks the volumes `missing`."""
-    if _keeps_unchecked_version(cluster, spec, data):
-        if missing:
-            tell(f"{spec.name} loses data at each restart: {missing_volume_error(missing)}")
-        return data
-
-    if missing:
-        raise InvalidInput(f"{spec.name}: {missing_volume_error(missing)}")
-    return data | {"requires_volumes": True} if has_release(cluster, Release(0, 8)) else data
+    if spec.has_image() and (missing := pins.find_missing_volumes(spec)):
+        # The hosts would refuse such a version too, but only after a pull.
+        if not _keeps_unchecked_version(cluster, spec, admitted.data):
+            raise InvalidInput(f"{spec.name}: {missing_volume_error(missing)}")
+        tell(f"{spec.name} loses data at each restart: {missing_volume_error(missing)}")
+    return service._replace(data=admitted.data)
 
 
 def _keeps_unchecked_version(cluster: Connection, spec: ServiceSpec, data: dict[str, Any]) -> bool:
@@ -125,26 +109,6 @@ def _with_role(cluster: Connection, service: Definition, role: str) -> Definitio
     is_role_chosen = "role" in service.data or role != "*" or data["role"] != service.spec.role
     jobs.check_name_in_other_roles(cluster, "service", service.spec.name, data["role"], is_role_chosen=is_role_chosen)
     return service._replace(data=data, spec=service_spec(data))
-
-
-def _check_former_volumes(cluster: Connection, spec: ServiceSpec) -> None:
-    """Raise InvalidInput if a new service would get an empty volume, because its data is in the role of its name, which
-    its owner may no longer use."""
-    if not spec.volumes or spec.role == spec.name:
-        return
-
-    for volume in spec.volumes:
-        match = {"service": spec.name, "role": spec.role, "prefix": f"{spec.name}.{volume.name}."}
-        try:
-            rows = cluster.query(FORMER_VOLUME_QUERY, match)
-        except InvalidInput:  # a leader of 0.7 does not know the query
-            return
-        if rows:
-            raise InvalidInput(
-                f"{spec.name} would start on an empty volume in the role {spec.role!r}: its volume "
-                f"{rows[0]['volume_id']} is in the role {spec.name!r}, which you may not use. To go on with that data, "
-                f"ask an operator to add {spec.name!r} to your team's `roles`; to start empty, rename the volume"
-            )
 
 
 def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:

@@ -42,7 +42,6 @@ from mesos_actor.protocol.messages.jobs import (
     ReadJob,
     ReportProgress,
     ReportWait,
-    Restore,
     SchedulerEnded,
     StopScheduler,
     WriteJob,
@@ -380,14 +379,16 @@ class HostedScheduler(Actor):
 
     # -- the driver ---------------------------------------------------------------------------------------------------
 
-    def _start_driver(self, ctx: Context, restore: Restore, owner: str) -> None:
+    def _start_driver(self, ctx: Context, page: JobPage) -> None:
+        restore = page.restore
         self._submission, kept = read_state(self._log.state)
         self._instructions = msgspec.json.decode(self._log.state.get(INSTRUCTIONS, b"[]"), type=list[str])
         scheduler = self._make(self._submission)
         if isinstance(scheduler, Batch | Cron):
             scheduler.restore = restore
         if isinstance(scheduler, Service):
-            scheduler.owner = owner
+            scheduler.owner = page.owner
+            scheduler.cluster_release = page.cluster_release
         if isinstance(scheduler, Batch) and restore.restored_us:
             self._restored = RestoredUpdates(scheduler)
         self.driver = FrameworkActor(scheduler, (self._master,), is_hosted=True)
@@ -600,6 +601,6 @@ class HostedScheduler(Actor):
             if page.has_more:
                 self._read(ctx)
             else:
-                self._start_driver(ctx, page.restore, page.owner)
+                self._start_driver(ctx, page)
         except MesosActorError as error:
             self._end(ctx, str(error))

@@ -239,11 +239,13 @@ class Jobs:
         else:
             restored_us = self.cluster.restore.founded_us if self.cluster.restore.is_restored(framework) else 0
             restore = Restore(restored_us, self.cluster.restore.holds(framework))
-            page = msgspec.msgpack.encode(_page(framework.job, message.index, restore, framework.info.principal))
+            page = msgspec.msgpack.encode(
+                _page(framework.job, message.index, restore, framework.info.principal, self.cluster.finished_release)
+            )
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=page))
 
 
-def _page(job: StoredJob, index: int, restore: Restore, owner: str) -> JobPage:
+def _page(job: StoredJob, index: int, restore: Restore, owner: str, cluster_release: str) -> JobPage:
     """Return the chunks from `index` on, until they reach MAX_CHUNK_BYTES."""
     start = end = min(len(job.chunks), max(0, index - job.first_index))
     size_bytes = 0
@@ -251,7 +253,7 @@ def _page(job: StoredJob, index: int, restore: Restore, owner: str) -> JobPage:
         size_bytes += len(job.chunks[end])
         end += 1
     has_more = end < len(job.chunks)
-    return JobPage(job.chunks[start:end], job.first_index + end, has_more, restore, owner)
+    return JobPage(job.chunks[start:end], job.first_index + end, has_more, restore, owner, cluster_release)
 
 
 def _subject(request: PendingRequest, message: SubmitJob) -> tuple[str, ...]:

@@ -100,6 +100,8 @@ class Service(BuiltInFramework):
         self.spec = spec
         #: The principal with whose rights the service runs. A change of the owner restarts the scheduler.
         self.owner = ""
+        #: The release of the cluster's last finished upgrade, as of the start or the latest instruction.
+        self.cluster_release = ""
         self.addition = releases.find_addition(spec)
         self.name = spec.name
         self.roles = (spec.role,)
@@ -176,6 +178,8 @@ class Service(BuiltInFramework):
         return labels
 
     def on_start(self) -> None:
+        if not self.kept:
+            self.spec = self._guarding_volumes(self.spec)
         self._load(self.kept)
         if self.kept.get(_OWNER, self.owner.encode()) != self.owner.encode():
             # The new owner has applied only the newest definition. No other must start with that person's rights.
@@ -507,6 +511,7 @@ class Service(BuiltInFramework):
     def on_instruction(self, instruction: Instruction) -> None:
         try:
             request = instructions.decode(instruction.data)
+            self.cluster_release = instruction.cluster_release
             self.state.now_us = self._now_us()
             reply = self._execute(request)
         except (ValueError, InvalidInput) as error:
@@ -595,7 +600,16 @@ class Service(BuiltInFramework):
                 f"priority: a service cannot change its priority ({self.priority}); remove the service and apply the "
                 "new file"
             )
-        return parsed
+
+        as_before = msgspec.structs.replace(parsed, requires_volumes=self.state.spec.requires_volumes)
+        is_same_version = self.state.wanted.runs_the_same_as(Version(0, as_before))
+        return as_before if is_same_version else self._guarding_volumes(parsed)
+
+    def _guarding_volumes(self, spec: ServiceSpec) -> ServiceSpec:
+        """Return the spec of a new version, whose hosts refuse it if a `VOLUME` of its images lacks a volume."""
+        if spec.has_image() and releases.parse_release(self.cluster_release) >= releases.Release(0, 8):
+            return msgspec.structs.replace(spec, requires_volumes=True)
+        return spec
 
     def _plan(self, spec: ServiceSpec) -> dict[str, Any]:
         """What applying `spec` would do."""

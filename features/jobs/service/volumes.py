@@ -139,6 +139,7 @@ class ServiceVolumes:
         for row in rows:
             agents_by_volume.setdefault(row.get("volume_id", ""), []).append(AgentId(row["agent_id"]))
 
+        elsewhere = self._left_in_former_role(rows)
         self._doubts = {}
         self._absent = set()
         for index, generation in self._idle_generations.items():
@@ -158,8 +159,21 @@ class ServiceVolumes:
                 self._absent.update(name for name in volume_ids if name not in agents_by_volume)
             if agents or silent or not is_whole:
                 self._doubts[index] = _doubt(agents, [*silent.values()])
+            elif elsewhere:
+                self._doubts[index] = elsewhere
         self.may_create = self._idle_generations.keys() - self.homes.keys() - self._doubts.keys()
         return before != (self.may_create, self.homes, self._absent, self.lost(), self._moving)
+
+    def _left_in_former_role(self, rows: Sequence[Mapping[str, Any]]) -> str:
+        """Say that a new volume would be empty while the service's data is in another role; empty if it would not."""
+        name = self._state.spec.name
+        former = {volume for row in rows for volume in row.get("former", ())}
+        left = next((table for table in self._tables if f"{name}.{table}" in former), "")
+        return left and (
+            f"its volume {left} is in the role {name!r}, which you may not use. To go on with that data, ask an "
+            f"operator to add {name!r} to your team's `roles`, remove the service and apply it again; to start empty, "
+            "rename the volume"
+        )
 
     def _follow_moves(self, rows: Sequence[Mapping[str, Any]]) -> None:
         """Give each instance the home to which its volume has moved, even if the old home is away."""

@@ -27,7 +27,7 @@ def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:
     else:
         written = _written(service_spec(spec) if kind == "service" else batch_spec(spec))
     written.pop("output_marker", None)  # `submit` has set it
-    written.pop("requires_volumes", None)  # `apply` has set it
+    written.pop("requires_volumes", None)  # the scheduler has set it
     if "scale" in written or "every_host" in written:  # the service has set it, and `apply` would refuse it
         written.pop("instances", None)
 

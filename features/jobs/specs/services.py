@@ -164,8 +164,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """Other persistent volumes of the service's role, including volumes that another service is using, as `VOLUME:NAME`
     in the sandbox or, with an image, `VOLUME:PATH[:ro]`. All instances run on the volumes' host."""
     requires_volumes: bool | msgspec.UnsetType = msgspec.UNSET
-    """No instance starts while a `VOLUME` of its images lacks a volume and is not `ephemeral`. `apply` sets this for
-    each new version, so that those which a release before 0.8 has stored keep running."""
+    """No instance starts while a `VOLUME` of its images lacks a volume and is not `ephemeral`. The scheduler sets this
+    for each new version, so that those which a release before 0.8 has stored keep running."""
 
     def with_instances(self, instances: int) -> ServiceSpec:
         """This spec with so many instances, or as near to that as its table `scale` allows."""

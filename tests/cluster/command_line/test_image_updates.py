@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.job_client.shell import services
+from mesos_actor.features.job_client.shell.image_pins import ImagePins
+from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.isolation.images.blob import digest_of
 from tests.cluster.members import become_member
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.real_cluster import Cluster, until
 from tests.isolation.confinement.needs import BUSYBOX, NEEDS_IMAGES
 from tests.isolation.images.image_files import archive, blobs_of, member, write_layout
 
@@ -99,13 +100,36 @@ def test_no_new_service_runs_without_a_volume_for_its_images_data(
     assert "requires_volumes" not in cluster.ok("show", "--definition", "db")
 
 
+@pytest.mark.parametrize("place", ["registry", "disk"])
+def test_no_worker_of_a_batch_runs_without_a_volume_for_its_images_data(
+    cluster: Cluster, registry: str, tmp_path: Path, place: str
+) -> None:
+    push(tmp_path / "registry/v2/db", "1", Volumes={"/data": {}})
+    layer = archive(member("bin/sleep", BUSYBOX.read_bytes(), mode=0o755))
+    layout = write_layout(tmp_path / "layout", [layer], packed=False, Volumes={"/data": {}})
+    image = f"{registry}/db:1" if place == "registry" else f"oci:{layout}"
+    text = f'name = "b"\n[[task]]\nname = "t"\nshell = "sleep 999"\n[[service]]{WITHOUT_VOLUME.replace("IMAGE", image)}'
+
+    submitted = cluster.cli("submit", cluster.write_file("b.toml", text))
+    if place == "registry":
+        assert submitted.status == 2, submitted
+        assert REMEDY in submitted.err
+    else:
+        until(lambda: REMEDY in cluster.cli("show", "db-0.0.1").out, "the host's refusal")
+
+
+def as_if_it_had_run(submission, operation_id, scheduler, kept, message=Submission.message):
+    return message(submission, operation_id, scheduler, kept=dict(scheduler.state.take_changes()))
+
+
 def test_a_stored_service_without_the_volume_runs_until_it_is_changed(
     cluster: Cluster, registry: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     push(tmp_path / "registry/v2/db", "1", Volumes={"/data": {}})
     text = WITHOUT_VOLUME.replace("IMAGE", f"{registry}/db:1")
     with monkeypatch.context() as earlier_release:
-        earlier_release.setattr(services, "_requiring_volumes", lambda _cluster, _spec, data, _missing: data)
+        earlier_release.setattr(ImagePins, "find_missing_volumes", lambda *_: ())
+        earlier_release.setattr(Submission, "message", as_if_it_had_run)
         cluster.ok("apply", cluster.write_file("db.toml", text), "--wait")
 
     scaled = cluster.cli("apply", cluster.write_file("db.toml", f"instances = 2\n{text}"), "--wait")

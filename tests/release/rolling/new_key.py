@@ -19,7 +19,7 @@ OPTIONS: tuple[str, ...] = ()
 LINE = "echo done"
 """The job's command. It prints `done` only if the key has had its effect."""
 ADDED_BY_ADMISSION = {"hidden_env", "requires_volumes"}
-"""The new keys that no user writes. A client adds them only once the upgrade is finished, so no job is refused."""
+"""The new keys that no user writes. They are added only once the upgrade is finished, so no job is refused."""
 
 
 def find_new_keys() -> set[str]:

@@ -12,8 +12,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.access import first_table, invitations
 from mesos_actor.actors.master_parts.state.key_table import KeyFiles
-from mesos_actor.protocol import releases
-from mesos_actor.protocol.former_volumes import FORMER_VOLUME_QUERY
+from mesos_actor.protocol import instructions, releases
 from mesos_actor.protocol.ids import OperationId, Principal, Role
 from mesos_actor.protocol.keys import key_id, secret_digest
 from mesos_actor.protocol.messages.access import (
@@ -25,7 +24,7 @@ from mesos_actor.protocol.messages.access import (
     SecretValue,
     SetHttpSecret,
 )
-from mesos_actor.protocol.messages.clients import FinishUpgrade, Query
+from mesos_actor.protocol.messages.clients import FinishUpgrade, Instruct, Query
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.new_teams import new_team
 from mesos_actor.protocol.releases import Release
@@ -158,13 +157,23 @@ def test_users_keep_their_secrets_and_volumes_and_get_no_others(monkeypatch: pyt
     assert store.resolve("ann", ["pw"], found) is None and found["pw"].data == b"the value of pw"
     assert "that of the role '*' serves only" in str(store.resolve(access.default_role("bob"), ["pw"], {}))
 
-    def missed(service: str) -> list[str]:
-        match = {"service": service, "role": access.default_role("bob"), "prefix": f"{service}.data."}
-        answer = ask(sim, "bob", Query(OperationId("q"), FORMER_VOLUME_QUERY, match))
-        return [json.loads(row)["volume_id"] for row in answer.rows]
+    def volumes_after_applying(name: str, volume: str = "data") -> list[str]:
+        role = access.default_role("bob")
+        table = {**SERVICE["volume"], "name": volume}
+        service = submit(sim, "service", {**SERVICE, "name": name, "role": role, "volume": table}, "bob")
+        sim.run(10)
+        shown = ask(sim, "bob", Instruct(OperationId(f"show-{name}-{volume}"), service, instructions.SHOW))
+        waits.append(json.loads(shown.data)["copies"][0]["waits_for"])
+        cancel(sim, service)
+        sim.run(10)
+        (agent,) = sim.leader.cluster.agents.values()
+        return sorted(entry.volume_id for entry in agent.total.volumes() if entry.role == role)
 
-    assert missed("wiki") == ["wiki.data.0"]
-    assert missed("db") == missed("new") == []  # another team's volumes are no concern of bob's
+    waits = []
+    assert volumes_after_applying("wiki") == []
+    assert "its volume data is in the role 'wiki', which you may not use" in waits[0]
+    assert volumes_after_applying("wiki", "new") == ["wiki.new.0"]
+    assert volumes_after_applying("db") == ["db.data.0", "wiki.new.0"]  # another team's volume is no concern of bob's
 
 
 def test_a_stored_cluster_gives_each_user_a_team_and_keeps_its_jobs_going(monkeypatch: pytest.MonkeyPatch) -> None:

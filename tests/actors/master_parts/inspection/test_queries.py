@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.master_parts.inspection import queries
 from mesos_actor.actors.master_parts.state.entries import MAX_WHY
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol import releases
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.scheduler import (
@@ -232,7 +233,7 @@ def test_paging_ends_for_every_question(what: str) -> None:
             "offers, endpoints, roles, access, "
             "why, events, audit, secrets, keys, cluster-keys, maintenance, quotas, resources, volumes, "
             "queue, timeline, shares, demand, time-limits, time-limits/verdict, teams, pools/list, slurm/jobs, "
-            "slurm/trial, release, volumes/former, checkpoints/find, checkpoints/hosts, not 'moon'",
+            "slurm/trial, release, checkpoints/find, checkpoints/hosts, not 'moon'",
         ),
         (Query(OperationId("q"), "tasks", limit=0), "Query.limit must be positive, not 0"),
         (Query(OperationId("q"), "agents", after="x"), "Query.after must be the 'next' of a page before, not 'x'"),
@@ -335,7 +336,7 @@ def test_an_instruction_reaches_its_framework_and_the_answer_its_asker() -> None
     framework = world.framework()
 
     world.deliver(CLI, Instruct(OperationId("i"), framework, b"scale 3"))
-    assert Instruction(OperationId("i"), Address(CLI), b"scale 3") == world.one(F, Instruction)
+    assert Instruction(OperationId("i"), Address(CLI), b"scale 3", str(releases.THIS)) == world.one(F, Instruction)
     answer = InstructionDone(framework, Address("tcp://victim:1/master"), OperationId("i"), True, "", "3 now", b"x")
     world.deliver(F, answer)
     world.deliver(F, answer)

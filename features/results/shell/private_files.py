@@ -20,10 +20,16 @@ _CREDENTIALS = re.compile(
       | \.(aws|azure|docker|gnupg|kaggle|kube|oci|password-store|pki|ssh)
       | \.(boto|dockercfg|my\.cnf|netrc|npmrc|pgpass|pypirc|s3cfg|terraformrc)
       | \..*(credential|history|passw|secret|token|api.?key).* | \.keys?
+      | (.*[._-])? (credentials?|creds|secrets?|passwords?|api.?keys?|(access|private|secret).?keys?)
+        \.(cfg|conf|csv|ini|json|properties|toml|txt|ya?ml)
+      | ((access|api|auth|bot|gh|github|gitlab|hf|huggingface|refresh|slack)[._-]?)? token\.(json|pickle|txt)
+      | kaggle\.json | (client.?secret|service.?account([._-]key)?)(_[0-9].*)?\.json | kubeconfig | rclone\.conf
+      | (.*[._-])? (priv|private)?key\.pem | (ca|private|server|ssl|tls)\.key | .*\.(keytab|p12|pfx|ppk)
     )""",
     re.VERBOSE | re.IGNORECASE,
 )
-"""The names under which programs keep credentials. Other hidden files are settings or data, as `.zarray` is."""
+"""The names under which programs keep credentials. Other hidden files are settings or data, as `.zarray` is. A visible
+name must be more exact, since `secrets.py` is code, and `tokens.txt` and `cert.pem` are data."""
 
 
 def is_key(path: str, found: os.stat_result) -> bool:

@@ -114,6 +114,21 @@ def test_private_files_stay_unless_git_tracks_them(top: Path, purpose: Purpose) 
 
 
 @each_purpose
+def test_visible_credentials_stay_and_similar_code_and_data_are_sent(top: Path, purpose: Purpose) -> None:
+    private = ["credentials.json", "kaggle.json", "src/secrets.toml", "token.txt", "hf_token.txt", "key.pem"]
+    private += ["privkey.pem", "server.key", "db_password.txt", "client_secret_12-ab.json", "ann_accessKeys.csv"]
+    public = ["secrets.py", "token.py", "tokens.txt", "id_to_token.json", "tokenizer.json", "cert.pem", "monkey.pem"]
+    public += ["keys.json", "history.csv", "secrets.example.toml", "secretary.txt", "lib/secrets.yaml"]
+    sh(top, f"touch {' '.join(private + public)}; git init -q; git add lib/secrets.yaml")
+
+    names = set(names_in(copy_of(top, purpose)))
+
+    assert names.isdisjoint(private)
+    assert names.issuperset(public)
+    assert "private and untracked: 'ann_accessKeys.csv'" in Folder(str(top), purpose).describe()
+
+
+@each_purpose
 def test_a_user_who_closes_everything_sends_her_files(top: Path, purpose: Purpose) -> None:
     sh(top, "touch .env; chmod -R go= .")
 

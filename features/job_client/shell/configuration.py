@@ -82,17 +82,16 @@ def _template(table: Any, where: str, hidden: Sequence[str]) -> Any:
         if unknown := used - set(NAMES):
             advice = f"a template sees {', '.join(NAMES)}; put other text between {{% raw %}} and {{% endraw %}}"
             raise InvalidInput(f"{where}.{key}: {min(unknown)!r} is unknown; {advice}")
-        if "env" in used and (name := _find_hidden(text, hidden)):
+        if "env" in used and (name := min(read_by_template(text, hidden), default="")):
             raise InvalidInput(
                 f"{where}.{key}: a template sees no secret, and so not {name} of env_file; set it in `env`"
             )
     return table
 
 
-def _find_hidden(template: str, hidden: Sequence[str]) -> str:
-    """Return one of the variables `hidden` that the template would read; empty if there is none."""
-    read = set(hidden) if _ALL_OF_ENV(template) else set(_ONE_OF_ENV(template))
-    return min(read.intersection(hidden), default="")
+def read_by_template(template: str, names: Sequence[str]) -> set[str]:
+    """Return those of the variables `names` that the template would read."""
+    return set(names) if _ALL_OF_ENV(template) else set(_ONE_OF_ENV(template)).intersection(names)
 
 
 def _check_variables(table: dict[str, Any], where: str) -> None:

@@ -134,7 +134,7 @@ def _draft(
         _check_not_overridden(data, plan.chosen, changes.get("workdir", ""))
         _tell_of_code(source, data, plan.chosen)
         commit = "" if "workdir" in changes else source["labels"].get(COMMIT_LABEL, "")
-        data = with_files_read_again(own_variables.with_secret(data), SEND_ANEW)
+        data = with_files_read_again(own_variables.with_secret(data), passed, SEND_ANEW)
         draft = Draft(data, changes, commit=commit, shell=_earlier_shell(source, passed))
 
     _tell_of_others(job, plan)

@@ -70,7 +70,7 @@ def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: boo
 def _admit(cluster: Connection, service: Definition, dry_run: bool) -> Definition:
     spec = service.spec
 
-    def read_current() -> object:
+    def read_current() -> list[object]:
         return [shown.get("spec") for shown in jobs.describe(cluster, _running(cluster, spec))]
 
     pins = ImagePins(cluster, spec.role, read_current)
@@ -81,6 +81,7 @@ def _admit(cluster: Connection, service: Definition, dry_run: bool) -> Definitio
         spec,
         pins=pins,
         find_owners_job=lambda: jobs.owners_job(_running(cluster, spec)),
+        find_stored=read_current,
         dry_run=dry_run,
     )
     if spec.has_image() and (missing := pins.find_missing_volumes(spec)):

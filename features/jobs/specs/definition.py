@@ -33,11 +33,14 @@ def definition_text(kind: str, spec: Any, *, is_whole: bool = False) -> str:
 
     tables = list(tables_in(written))
     files = list(dict.fromkeys(name for table in tables for name in _name_files(table)))
+    hidden = sorted({name for table in tables for name in table.pop("hidden_env", ())})
     passed = [name for table in tables for name in _drop_passed_variables(table)]
 
     comments = []
     if files:
         comments.append(f"These files were sent along, and must be where you apply this: {', '.join(_cut(files))}")
+    if hidden:
+        comments.append(f"These variables are secret, and must be in `env` or `env_file`: {', '.join(_cut(hidden))}")
     if passed:
         comments.append("The variables of the submitter's shell are not kept; pass yours with `submit --env-all`.")
     if any(table.get("workdir") for table in tables):
@@ -101,7 +104,6 @@ def _drop_passed_variables(table: dict[str, Any]) -> list[str]:
     secrets = table.pop("secrets", [])
     if lasting := [name for name in secrets if not name.startswith(passed_variables.PREFIX)]:
         table["secrets"] = lasting
-    table.pop("hidden_env", None)  # `env_file` stands for these
     return [name for name in secrets if name not in lasting and passed_variables.OF_A_FILE not in name]
 
 

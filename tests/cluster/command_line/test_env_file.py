@@ -132,6 +132,56 @@ def test_calls_commands_and_actors_get_the_values(cluster: Cluster) -> None:
     check_hidden(cluster)
 
 
+def test_credentials_in_env_are_hidden_too(cluster: Cluster) -> None:
+    assert shown(PASSWORD) in cluster.ok("run", "--env", f"PW={PASSWORD}", "--shell", "--", SHOW)
+    cluster.ok("submit", "--env", f"PW={PASSWORD}", "--env", "SEED=7", "--shell", "--", "test $PW$SEED = corrected7")
+    assert cluster.cli("wait", "1").status != 0
+    definition = cluster.ok("show", "--definition", "1")
+    assert "must be in `env` or `env_file`: PW" in definition
+    assert PASSWORD not in definition
+    check_hidden(cluster)
+
+    assert "add --env PW" in cluster.cli("submit", "--again", "1").err
+    assert cluster.cli("submit", "--again", "1", "--env", "PW", env={"PW": "corrected"}).status == 0
+    cluster.ok("wait", "2")
+
+
+def test_credentials_that_the_cluster_reads_or_completes_still_work(cluster: Cluster) -> None:
+    file = cluster.write_file(
+        "read.toml",
+        f"""name = 'read'
+        [[task]]
+        name = 't'
+        each = ['x']
+        env = {{ A_PASS = 'a-{{}}', B_PASS = 'b-{{{{ copy }}}}', C_PASS = 'c', PW = '{PASSWORD}' }}
+        shell = '''echo $A_PASS $B_PASS $(cat conf) ${{#PW}}'''
+        template = [{{ path = 'conf', text = '{{{{ env.C_PASS }}}}' }}]""",
+    )
+    cluster.ok("apply", file)
+    cluster.ok("wait", "read")
+
+    assert "a-x b-0 c 10" in cluster.ok("logs", "read")
+    check_hidden(cluster)
+
+
+def test_a_stored_service_keeps_its_version_until_its_credential_changes(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text = f"name = 'web'\ncpus = 0.1\nenv = {{ PW = 'VALUE' }}\nshell = '''{SHOW}; exec sleep 999'''\n"
+    file = cluster.write_file("web.toml", text.replace("VALUE", "earlier"))
+    with monkeypatch.context() as unfinished_upgrade:
+        unfinished_upgrade.setattr(cluster_release, "RELEASE_QUERY", "a query that the leader does not know")
+        cluster.ok("apply", file, "--wait")
+    assert "earlier" in cluster.ok("show", "--definition", "web")
+    assert "unchanged" in cluster.ok("apply", file, "--json")
+
+    cluster.write_file("web.toml", text.replace("VALUE", PASSWORD))
+    cluster.ok("apply", file, "--wait")
+    until(lambda: shown(PASSWORD) in cluster.cli("logs", "web").out, "the instance has the password")
+    assert "unchanged" in cluster.ok("apply", file, "--json")
+    check_hidden(cluster)
+
+
 def test_a_job_runs_and_says_so_while_an_upgrade_is_unfinished(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

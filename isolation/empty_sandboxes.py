@@ -15,8 +15,8 @@ from itertools import islice, takewhile
 from typing import NamedTuple
 
 from mesos_actor.isolation.inside import closed_after
+from mesos_actor.isolation.launcher.sandbox_layout import TEMPORARY
 from mesos_actor.isolation.output.files import STREAMS
-from mesos_actor.isolation.pipeline.paths import TEMPORARY
 from mesos_actor.isolation.retention.tombstones import TombstoneFiles
 
 MAX_TEMPORARY_FOLDERS = 64

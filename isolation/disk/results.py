@@ -13,7 +13,7 @@ from mesos_actor.isolation.checkpoint_links import find_link
 from mesos_actor.isolation.disk.inputs import NO_INPUTS, Inputs, place_of_name, read_note
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher.output_note import files_of
-from mesos_actor.isolation.pipeline.paths import TEMPORARY
+from mesos_actor.isolation.launcher.sandbox_layout import TEMPORARY
 from mesos_actor.protocol.messages.containers import STREAMS, FileList
 
 MAX_DEPTH = 50

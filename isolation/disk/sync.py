@@ -27,8 +27,9 @@ from mesos_actor.isolation.disk.quota import XFS_MAGIC, magic_of
 from mesos_actor.isolation.disk.space import keep_write_errors, sync_file_system
 from mesos_actor.isolation.inside import closed_after, open_inside
 from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME
+from mesos_actor.isolation.launcher.sandbox_layout import TEMPORARY
 from mesos_actor.isolation.output.files import STREAMS, is_empty
-from mesos_actor.isolation.pipeline.paths import TEMPORARY, sandbox_of
+from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.errors import InvalidInput

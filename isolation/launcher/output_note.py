@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
-from mesos_actor.isolation.launcher.sandbox_layout import WORK
+from mesos_actor.isolation.launcher.sandbox_layout import TEMPORARY, WORK
 
 NOTE_NAMES = {"stdout": ".stdout.direct", "stderr": ".stderr.direct"}
 """The names of the files in the sandbox that say where each stream goes directly."""
@@ -62,6 +62,27 @@ def write_notes(env: Mapping[str, str], output_path: str, error_path: str, descr
     for path, stream in {error_path: "stderr", output_path: "stdout"}.items():
         with suppress(OSError):  # the job must get its files even if the sandbox's disk is full
             write_note(env, stream, os.path.abspath(path), descriptors[path])
+
+
+def find_private_directory(env: Mapping[str, str], path: str) -> str:
+    """Return the private directory, such as /tmp, that would hold a file of the task with these variables; empty if
+    there is none. A volume that is mounted below such a directory is not private."""
+    sandbox = env.get("MESOS_SANDBOX")
+    if sandbox is None:
+        return ""
+
+    folder = os.path.dirname(os.path.realpath(path))
+    for directory, name in TEMPORARY.items():
+        top = os.path.realpath(directory)
+        if not f"{folder}/".startswith(f"{top}/"):
+            continue
+
+        while folder != top and not os.access(folder, os.F_OK):
+            folder = os.path.dirname(folder)
+        with suppress(OSError):  # the sandbox has no such place
+            in_sandbox = os.stat(f"{sandbox}/{name}{folder.removeprefix(top)}")
+            return directory if os.path.samestat(os.stat(folder), in_sandbox) else ""
+    return ""
 
 
 def has_note(sandbox: str, stream: str) -> bool:

@@ -1,7 +1,9 @@
-"""The fixed names of a task's working directory. Standard library only: the launcher imports this."""
+"""The fixed names in a task's sandbox. Standard library only: the launcher imports this."""
 
 from typing import Any
 
+TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
+"""Directory -> its name in the sandbox, where the task's disk limit counts it."""
 WORK = "mesos-workdir"
 """The subfolder of the sandbox in which a task with a workdir runs, or a link to the subfolder with the workdir's own
 name (pipeline/working_directory.py)."""

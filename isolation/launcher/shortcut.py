@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager
 from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
 from mesos_actor.isolation.launcher.lease import LEASE
 from mesos_actor.isolation.launcher.limits import set_limit
-from mesos_actor.isolation.launcher.output_note import write_notes
+from mesos_actor.isolation.launcher.output_note import find_private_directory, write_notes
 from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES, Program, Shortcut
 from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
 
@@ -46,6 +46,8 @@ def with_shortcut(program: Program, shortcut: Shortcut) -> Program:
 def prepare(shortcut: Shortcut, lease: int) -> Iterator[dict[str, str]]:
     """Enter the program's directory, take its umask, limits and streams for a while, and yield its variables. Raises
     OSError or ValueError, and SpawnError if `lease` is over."""
+    if any(find_private_directory(shortcut.env, path) for path in shortcut.streams[1:]):
+        raise ValueError("nobody would see the output")
     _create_files(shortcut)
     os.chdir(shortcut.directory)
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.launcher.client import LauncherClient
 from mesos_actor.isolation.launcher.output_note import has_note
+from mesos_actor.isolation.launcher.sandbox_layout import TEMPORARY
 from mesos_actor.isolation.output.files import STREAMS, is_empty
 from mesos_actor.isolation.pipeline.exit_reports import (
     NOT_KNOWN,
@@ -26,7 +27,7 @@ from mesos_actor.isolation.pipeline.exit_reports import (
     with_cause,
 )
 from mesos_actor.isolation.pipeline.isolator import Isolation, Limitation
-from mesos_actor.isolation.pipeline.paths import LONG_NAME, TEMPORARY, directory_name, sandbox_of
+from mesos_actor.isolation.pipeline.paths import LONG_NAME, directory_name, sandbox_of
 from mesos_actor.isolation.pipeline.peaks import NO_READING, Peaks, Reading
 from mesos_actor.isolation.pipeline.records import ExecContexts
 from mesos_actor.isolation.pipeline.threads import Threads

@@ -19,8 +19,6 @@ _SET_FLAGS = 0x40086602
 _TOP_DIRECTORY = 0x20000
 """FS_IOC_GETFLAGS, FS_IOC_SETFLAGS and FS_TOPDIR_FL of ioctl_iflags(2)."""
 _FLAGS = struct.Struct("I")
-TEMPORARY = {"/tmp": ".tmp", "/var/tmp": ".var-tmp"}
-"""Directory -> its name in the sandbox, where the task's disk limit counts it."""
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"
 """The path at which a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""
 RESOLVER = "/etc/resolv.conf"

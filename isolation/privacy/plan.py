@@ -22,10 +22,11 @@ from mesos_actor.isolation.confinement.user_namespace import mirror_mapping
 from mesos_actor.isolation.host_paths.processes import helper_of
 from mesos_actor.isolation.host_paths.rights import MEMORY_DIRECTORY, Hidden, Reader
 from mesos_actor.isolation.inside import real_path
+from mesos_actor.isolation.launcher.sandbox_layout import TEMPORARY
 from mesos_actor.isolation.pipeline import volumes
 from mesos_actor.isolation.pipeline.command import directory_of
 from mesos_actor.isolation.pipeline.isolator import Contribution
-from mesos_actor.isolation.pipeline.paths import RESOLVER, TEMPORARY, directory_name
+from mesos_actor.isolation.pipeline.paths import RESOLVER, directory_name
 from mesos_actor.isolation.pipeline.submitters_shell import STUBS
 from mesos_actor.isolation.privacy.probe import can_mirror_ids
 from mesos_actor.isolation.privacy.secret_files import SecretFiles

@@ -16,8 +16,7 @@ from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
 from mesos_actor.features.results.shell.listing import Entry, Listing, Omission
 from mesos_actor.features.results.shell.stamps import stamp_of
-from mesos_actor.isolation.launcher.sandbox_layout import WORK
-from mesos_actor.isolation.pipeline.paths import TEMPORARY
+from mesos_actor.isolation.launcher.sandbox_layout import TEMPORARY, WORK
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import size_text
 from mesos_actor.protocol.validation.workdirs import MAX_WORKDIR_BYTES, REQUIRED_LINK

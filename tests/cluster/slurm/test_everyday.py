@@ -76,6 +76,22 @@ def test_a_request_has_the_login_name_and_its_job_the_name_of_the_key(run: Run) 
     assert names == "alice:ads"
 
 
+PRIVATE_OUTPUT = """
+for options in '-o /tmp/results/out' '-o out -e /var/tmp/err' '-D /tmp' '-N2 -o /tmp/out'; do
+    id=$(sbatch --parsable --wait $options --wrap "touch $PWD/ran")
+    echo $? $(mesos-actor logs $id 2>&1 | grep -c 'is private to this job')
+done
+[ ! -e ran ] && run --wrap 'srun -o /tmp/step echo scratch; cat /tmp/step'
+"""
+
+
+def test_a_job_whose_output_would_end_in_its_private_tmp_fails_before_its_script(run: Run) -> None:
+    if not can_have_members():
+        pytest.skip("needs root, to give a task its own /tmp")
+
+    assert run(PRIVATE_OUTPUT) == ["1 1"] * 4 + ["scratch"]
+
+
 SALLOC = """
 salloc -Q -N2 --mail-type=FAIL sh -c 'echo $SLURM_JOB_ID >id; srun printenv SLURMD_NODENAME | sort; exit 3'
 echo $?

@@ -18,7 +18,7 @@ from mesos_actor.features.slurm.shell.commands import write_commands
 from mesos_actor.features.slurm.shell.nodes import limits, script
 from mesos_actor.features.slurm.shell.nodes.bridge import Keepers
 from mesos_actor.features.slurm.shell.sandbox import FORWARDED, SHELL, STEPS
-from mesos_actor.isolation.launcher.output_note import write_notes
+from mesos_actor.isolation.launcher.output_note import find_private_directory, write_notes
 from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
 from mesos_actor.isolation.portable_calls import pidfd_open, spawn_in_session
 from mesos_actor.protocol import environment
@@ -76,6 +76,12 @@ def _start_script(job: Allocation) -> int:
             env.setdefault("BASH_ENV", _write_bash_env())
 
     input_path, output_path, error_path = (job.file_name(pattern) for pattern in job.request.files)
+    for path in (output_path, error_path):
+        if directory := find_private_directory(os.environ, path):
+            raise MesosActorError(
+                f"nobody would see {os.path.abspath(path)}, since {directory} is private to this job; "
+                "give --output and --error a directory that the hosts share"
+            )
     appends = job.request.variables.get("SLURM_OPEN_MODE") == "append"
     descriptors = {path: sandbox.open_output(path, appends) for path in (output_path, error_path)}
 

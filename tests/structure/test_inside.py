@@ -102,6 +102,7 @@ JOINS = {
     "privacy/secret_files._path": "a container's id, as `directory_name` allows it, in the agent's own directory",
     "launcher/leftovers.names_of": "the numbers of processes",
     "launcher/output_files._create": "the path is only text for the note; the file is opened by `open_inside`",
+    "launcher/output_note.find_private_directory": "only `stat`, as the task's user, in its own view of the files",
     "launcher/output_note.has_note": "fixed names at the top of a sandbox, whose links are not followed",
     "launcher/shortcut._open_existing": "the number of a descriptor that `open_inside` has returned",
     "memory_use.read_process_memory": "a process id, in /proc",

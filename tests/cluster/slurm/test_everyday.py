@@ -81,6 +81,8 @@ for options in '-o /tmp/results/out' '-o out -e /var/tmp/err' '-D /tmp' '-N2 -o 
     id=$(sbatch --parsable --wait $options --wrap "touch $PWD/ran")
     echo $? $(mesos-actor logs $id 2>&1 | grep -c 'is private to this job')
 done
+text=$(srun -o /tmp/out-%t touch $PWD/ran 2>&1)
+echo $? $(echo "$text" | grep -c 'is private to this job')
 [ ! -e ran ] && run --wrap 'srun -o /tmp/step echo scratch; cat /tmp/step'
 """
 
@@ -89,7 +91,7 @@ def test_a_job_whose_output_would_end_in_its_private_tmp_fails_before_its_script
     if not can_have_members():
         pytest.skip("needs root, to give a task its own /tmp")
 
-    assert run(PRIVATE_OUTPUT) == ["1 1"] * 4 + ["scratch"]
+    assert run(PRIVATE_OUTPUT) == ["1 1"] * 5 + ["scratch"]
 
 
 SALLOC = """

@@ -66,6 +66,16 @@ def job_environment(job: Allocation, passed_env: Mapping[str, str], directory: s
     return script.build_environment(job, task_env, submitted_env, directory, (os.getuid(), os.getgid()))
 
 
+def refuse_private_outputs(*paths: str) -> None:
+    """Raise MesosActorError if one of the job's output files would end with the job, as in a team's /tmp."""
+    for path in paths:
+        if directory := find_private_directory(os.environ, path):
+            raise MesosActorError(
+                f"nobody would see {os.path.abspath(path)}, since {directory} is private to this job; "
+                "give --output and --error a directory that the hosts share"
+            )
+
+
 def _start_script(job: Allocation) -> int:
     """Start the script in a session of its own, and return its pid. Our standard error becomes the script's."""
     passed = sandbox.unpack(os.environ[PACKED])
@@ -76,12 +86,7 @@ def _start_script(job: Allocation) -> int:
             env.setdefault("BASH_ENV", _write_bash_env())
 
     input_path, output_path, error_path = (job.file_name(pattern) for pattern in job.request.files)
-    for path in (output_path, error_path):
-        if directory := find_private_directory(os.environ, path):
-            raise MesosActorError(
-                f"nobody would see {os.path.abspath(path)}, since {directory} is private to this job; "
-                "give --output and --error a directory that the hosts share"
-            )
+    refuse_private_outputs(output_path, error_path)
     appends = job.request.variables.get("SLURM_OPEN_MODE") == "append"
     descriptors = {path: sandbox.open_output(path, appends) for path in (output_path, error_path)}
 

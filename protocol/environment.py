@@ -168,7 +168,14 @@ MPI = "MESOS_ACTOR_MPI"
 LIBPMIX = "MESOS_ACTOR_LIBPMIX"
 """The variable in which a user names the libpmix file that serves a step or a gang."""
 
-OF_AN_MPI_RANK = r"PMI_(FD|RANK|SIZE)|PMIX_(NAMESPACE|RANK|HOSTNAME|SERVER_URI\d*)"
+NO_MPI_WORLD = dict.fromkeys(("PMI_PORT", "OMPI_MCA_allocator"), "this-gang-has-no-MPI-world_see_docs/work/mpi.md")
+"""The variables that make MPI_Init fail in a rank that has no PMI server, where it would start a world of one rank.
+
+MPICH and its relatives find no port in the first. Open MPI lacks the component that the second names, and prints that
+name. PMI_RANK and PMI_SIZE are left out, because training libraries take them for a sign of MPI.
+"""
+
+OF_AN_MPI_RANK = r"PMI_(FD|PORT|RANK|SIZE)|PMIX_(NAMESPACE|RANK|HOSTNAME|SERVER_URI\d*)|OMPI_MCA_allocator"
 """A regular expression for the variables that lead a rank to its PMI server. Jobs that the rank submits must not get
 them.
 """
@@ -207,21 +214,14 @@ program that needs no MPI.
 """
 
 
-def find_pmi_obstacle(command: Command, limits: TaskLimits) -> str:
-    """Return why the Python that serves PMI cannot run beside a rank; or an empty text."""
-    if command.image:
-        return "it runs in an image"
+def is_offered_pmi(command: Command, limits: TaskLimits) -> bool:
+    """Whether this is a rank of a gang, and the Python that serves PMI can run beside it."""
+    if GANG_RANK not in command.env or command.env.get(MPI) == "none" or command.image:
+        return False
 
     given = {limit.kind: limit.soft for limit in command.rlimits}
     if limits.pids is not None:
         given["pids"] = limits.pids
 
-    for kind, least in _LEAST_LIMITS_FOR_PMI.items():
-        if 0 <= given.get(kind, least) < least:  # UNLIMITED is negative
-            return f"its limit {kind!r} is below {least}"
-    return ""
-
-
-def is_offered_pmi(command: Command, limits: TaskLimits) -> bool:
-    """Whether this is a rank of a gang that can form an MPI world."""
-    return GANG_RANK in command.env and command.env.get(MPI) != "none" and not find_pmi_obstacle(command, limits)
+    # UNLIMITED is negative.
+    return not any(0 <= given.get(kind, least) < least for kind, least in _LEAST_LIMITS_FOR_PMI.items())

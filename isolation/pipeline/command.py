@@ -168,6 +168,8 @@ def launch_environment(
         result = dict.fromkeys(environment.LIBRARY_THREADS, threads.partition(",")[0]) | result
     if environment.GANG_RANK in result and launch.command.is_on_host_network:
         result = _gloo_interface(result.get(environment.HOST_IP, "")) | result
+    if _lacks_mpi_world(launch):
+        result = environment.NO_MPI_WORLD | result
     if any(environment.PYTHON in word for word in launch.command.argv[:3]):
         result[environment.PYTHON] = sys.executable
     result[environment.SANDBOX] = sandbox
@@ -178,6 +180,13 @@ def launch_environment(
         name = next(name for name, value in result.items() if not _can_be_set({name: value}))
         raise CommandError(f"env: {name!r} cannot be set: names are not empty and have no '=', nothing has a NUL")
     return result
+
+
+def _lacks_mpi_world(launch: LaunchContainer) -> bool:
+    """Whether this is one of several ranks, and gets no PMI server although its owner has not turned MPI off."""
+    env = launch.command.env
+    has_peers = env.get(environment.GANG_SIZE, "1") != "1"
+    return has_peers and env.get(environment.MPI) != "none" and environment.GANG_KEY not in launch.env
 
 
 def _gloo_interface(ip: str) -> dict[str, str]:

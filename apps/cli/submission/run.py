@@ -730,7 +730,6 @@ def run_command(
         spec = checked_batch(batch, written)
     except InvalidInput as error:
         raise without_spec_location(error, written, "run") from None
-    advice.warn_of_missing_mpi(spec.task)
 
     data, labels = admit(cluster, RUN, batch, spec, passed=passed_names(given), shell=shell_of(given, written))
     has_own_mem = "mem" in batch["task"][0]

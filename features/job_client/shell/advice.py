@@ -11,9 +11,8 @@ import shlex
 from collections.abc import Iterable
 from pathlib import Path
 
-from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.jobs.specs.sidecars import GroupShape
-from mesos_actor.protocol.environment import MPI, find_pmi_obstacle
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.variables import unescaped
 from mesos_actor.runtime.client import Client
@@ -63,21 +62,6 @@ def unsent_file(shape: GroupShape, by_options: bool) -> str:
     return ""
 
 
-def warn_of_missing_mpi(shapes: Iterable[GroupShape]) -> None:
-    """Name the first gang that is offered no PMI. Its MPI program would succeed, as many worlds of one rank."""
-    for shape in shapes:
-        if not isinstance(shape, TaskSpec) or not shape.gang or shape.instances < 2 or shape.env.get(MPI) == "none":
-            continue
-
-        cause = find_pmi_obstacle(shape.to_command(), shape.task_limits(shape.name))
-        if cause:
-            tell(
-                f"the gang {shape.name} forms no MPI world, because {cause}; each rank of an MPI program "
-                f"would run alone (docs/work/mpi.md). If it needs no MPI, set {MPI}=none in its env"
-            )
-            return
-
-
 def refuse_directives(name: str, text: bytes) -> None:
     """Raise InvalidInput if a script has `#SBATCH` lines, which only `sbatch` reads."""
     if re.search(rb"^#SBATCH[\s-]", text, re.MULTILINE):
@@ -105,7 +89,6 @@ def refuse_slurm_scripts(shapes: Iterable[GroupShape]) -> None:
 def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape], by_options: bool = False) -> None:
     """Tell the user what is known against a job that is about to be submitted. Raises Unavailable."""
     shapes = list(shapes)
-    warn_of_missing_mpi(shapes)
     if text := obstacle(cluster, role, shapes):
         tell(f"{name} cannot start yet: {text}")
     if text := next(filter(None, (unsent_file(shape, by_options) for shape in shapes)), ""):
@@ -115,8 +98,6 @@ def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape]
 def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> tuple[list[str], bool]:
     """Return lines with each group's first commands, and whether the hosts could run all groups if they were idle.
     Raises Unavailable."""
-    warn_of_missing_mpi(spec.task)
-
     lines = []
     fits = True
     has_hosts = cluster.query("agents/kinds") or cluster.query("pools/list")

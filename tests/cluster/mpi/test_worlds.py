@@ -114,6 +114,22 @@ def test_a_gang_without_mpi_runs_under_low_limits(two_hosts: Cluster, limit: str
     assert two_hosts.ok("run", "--gang", "--rlimit", limit, "--", "echo", "ran").strip() == "ran"
 
 
+@pytest.mark.parametrize(
+    ("options", "fails"),
+    [
+        ("--instances 2 --rlimit nofile:12", True),
+        ("--instances 2", False),
+        ("--instances 1 --rlimit nofile:12", False),
+        ("--instances 2 --rlimit nofile:12 --env MESOS_ACTOR_MPI=none", False),
+    ],
+)
+def test_mpi_is_made_to_fail_only_where_ranks_would_run_alone(two_hosts: Cluster, options: str, fails: bool) -> None:
+    output = two_hosts.ok("run", "--gang", *options.split(), "--", "env")
+
+    assert ("PMI_PORT=this-gang-has-no-MPI-world" in output) == fails
+    assert ("OMPI_MCA_allocator=this-gang-has-no-MPI-world" in output) == fails
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("shebang", ["#!/missing", "#!/bin/sh\r", "#! /bin/sh\t-e", ""])
 def test_a_script_ends_in_a_gang_as_it_does_alone(two_hosts: Cluster, shebang: str) -> None:

@@ -37,3 +37,12 @@ def test_an_image_inherits_no_variable_of_the_agent(monkeypatch: pytest.MonkeyPa
     command = Command(("true",), user="of this test", container=ContainerSpec("nginx"))
 
     assert "the agent's" not in environment_of(launch("c", command), "/sandbox", {}).values()
+
+
+def test_a_rank_in_an_image_cannot_start_mpi_and_shows_training_libraries_no_sign_of_it() -> None:
+    command = Command(("true",), env={"MESOS_ACTOR_GANG_SIZE": "2"}, container=ContainerSpec("pytorch"))
+
+    env = environment_of(launch("c", command), "/sandbox", {})
+
+    assert env["PMI_PORT"] == env["OMPI_MCA_allocator"] == "this-gang-has-no-MPI-world_see_docs/work/mpi.md"
+    assert env.keys().isdisjoint({"PMI_RANK", "PMI_SIZE", "OMPI_COMM_WORLD_SIZE"})

@@ -317,7 +317,7 @@ class Fault(Value, frozen=True):
     count: int = 1
     """How many instances have it."""
     task_id: Id[str] = ""
-    """A task that shows it."""
+    """A task that shows it. For a cron job, the batch of the run because of which later runs are skipped."""
     text: Id[str] = ""
 
 

@@ -28,7 +28,7 @@ from mesos_actor.actors.master_parts.problems.problem import (
     sentence,
 )
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
-from mesos_actor.protocol.ids import TaskId, id_number
+from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
 from mesos_actor.protocol.messages.clients import Needs
 from mesos_actor.protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind, Progress
 from mesos_actor.protocol.suggestions import task_words
@@ -355,6 +355,15 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
             text = sentence(f"The service keeps {counted(progress.wanted, 'instance', 'instances')}: {fault.text}")
             remedy = "Correct the source of the number, or the table `scale` in the service's file."
             line = command("show", number)
+        case "run-failed" if fault.task_id:
+            run = id_number(FrameworkId(fault.task_id))
+            problem = partial(problem, kind="cron-runs-skipped", task_id="")
+            title = f"The runs of {name} are being skipped"
+            text = f"{sentence(fault.text)} It is the job {run}."
+            remedy = (
+                f"See what that run waits for with `{command('why', run)}`, or cancel it so that the next one starts."
+            )
+            line = command("cancel", run)
         case _:
             title = f"The last run of {name} did not finish"
             text = sentence(fault.text)

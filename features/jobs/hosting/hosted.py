@@ -224,7 +224,10 @@ def _cron_progress(cron: Cron, now_us: int) -> Progress:
     faults = []
     if not cron.is_paused:
         next_s = cron.schedule.next_s(max(cron.cursor.handled_s, now_us // 1_000_000))
-        if text:
+        if overdue := cron.find_overdue_run():
+            text = f"run {overdue.number} of {cron.schedule.text(overdue.scheduled_s)} has not ended"
+            faults.append(Fault("run-failed", task_id=overdue.framework_id, text=text))
+        elif text:
             faults.append(Fault("run-failed", text=_cut(text)))
 
     return Progress(

@@ -13,9 +13,10 @@ from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import FrameworkId
+from mesos_actor.protocol.ids import FrameworkId, id_number
+from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
-from tests.features.jobs.job_cluster import instruct, submit
+from tests.features.jobs.job_cluster import instruct, rows, submit
 
 
 def spec(lasts_s: int = 1, **fields: Any) -> dict[str, Any]:
@@ -57,6 +58,34 @@ def test_overlap_policy(overlap: str, expected: list[str]) -> None:
 
     assert outcomes(sim, job) == expected
     assert {one.info.principal for one in sim.leader.cluster.frameworks.values()} == {"ann"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fields",
+    [{"history": 1}, {"task": [{"name": "t", "command": ["true"], "cpus": 999}]}],
+    ids=["hangs", "waits"],
+)
+def test_status_names_the_run_that_keeps_later_runs_from_starting(fields: dict[str, Any]) -> None:
+    sim, job = started(99_999, schedule="*/20 * * * *", **fields)
+
+    def skip_problems() -> list[Any]:
+        return [row for row in rows(sim, "problems") if row["kind"] == "cron-runs-skipped"]
+
+    sim.run(-sim.world.now_us / 1e6 % 1_200 + 3_660)
+    assert outcomes(sim, job)[-1] == "skipped: run 1 was still active"
+    assert skip_problems() == []
+
+    sim.run(1_200)
+    run_id = FrameworkId(instruct(sim, job)["runs"][0]["framework_id"])
+    (problem,) = skip_problems()
+    assert problem["title"] == "The runs of c are being skipped"
+    assert problem["text"].startswith("Run 1 of ")
+    assert problem["command"] == f"mesos-actor cancel {id_number(run_id)}"
+
+    sim.clients.ask(lambda operation_id: Teardown(run_id, operation_id))
+    sim.run(20)
+    assert skip_problems() == []
 
 
 @pytest.mark.parametrize(("deadline", "expected"), [("1h", ["missed", "finished"]), ("10s", ["missed"])])

@@ -194,7 +194,7 @@ def retry(
 ) -> None:
     """Retry now: start the instances that wait after failures or were given up, and resume a stopped update.
 
-    A service whose only volume was lost waits for this command too. Restore the volume first, or give --empty.
+    An instance whose volume was lost waits for this command too. Restore the volume first, or give --empty.
     """
     _change(cluster, name, instructions.Retry(empty), wait)
 

@@ -15,6 +15,7 @@ from mesos_actor.simulation.cluster.workload import (
     CancelJob,
     CrashTask,
     DrainAgent,
+    MarkGone,
     MoveVolume,
     OrderJob,
     RunJob,
@@ -58,6 +59,8 @@ def draw_store_run(seed: int) -> Trial:
 
     if rng.random() < 0.3:
         steps += _draw_router(rng)
+    if rng.random() < 0.3:
+        steps += _draw_loss(rng)
 
     work = tuple(sorted(steps, key=lambda step: step.at_us))
     return Trial(
@@ -82,6 +85,14 @@ def _draw_router(rng: random.Random) -> Iterator[AnyStep]:
         yield OrderJob(at_us, "router", instructions.Apply(router(f"{round_s} {{{{ service.db | length }}}}")))
         if rng.random() < 0.5:
             yield OrderJob(at_us + rng.randrange(SECOND_US // 2), "router", instructions.Apply(router("none")))
+
+
+def _draw_loss(rng: random.Random) -> Iterator[AnyStep]:
+    """Draw the loss of a host with its volumes, and the owner's answer, which may not accept empty ones."""
+    lost_s = rng.randrange(ROUNDS_S[0], ROUNDS_S[-1] + 30)
+    yield MarkGone(lost_s * SECOND_US, rng.randrange(HOSTS))
+    retry_s = lost_s + rng.choice((1, 20, 40))
+    yield OrderJob(retry_s * SECOND_US, "db", instructions.Retry(empty=rng.random() < 0.5))
 
 
 def _draw_store(rng: random.Random) -> File:

@@ -33,6 +33,7 @@ class Promise(enum.StrEnum):
     LIMITS_HOLD = "limits-hold"
     GANGS_HOLD = "gangs-hold"
     PLACEMENT_HOLDS = "placement-holds"
+    NO_EMPTY_RESTARTS = "no-empty-restarts"
     MOVES_KEEP_DATA = "moves-keep-data"
     CHECKPOINTS_ARE_FOUND = "checkpoints-are-found"
     SICK_HOSTS_REST = "sick-hosts-rest"

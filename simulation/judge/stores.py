@@ -1,5 +1,5 @@
-"""Checks the promises on which a replicated store relies: its members keep their addresses, and the cluster's stops
-leave the store a quorum.
+"""Checks the promises on which a replicated store relies: its members keep their addresses and their data, and the
+cluster's stops leave the store a quorum.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ def check_stores(facts: Facts) -> Iterator[Breach]:
     for instance, attempts in facts.attempts.items():
         if isinstance(instance.job.file, ServiceFile) and instance.job.file.volume:
             yield from _check_address(facts, instance, attempts)
+            yield from _check_data(facts, instance, attempts)
 
     for job, _ in facts.services:
         stopped = [process for process in facts.of_job[job] if process.ended_by in VOLUNTARY]
@@ -56,6 +57,28 @@ def _check_address(facts: Facts, instance: Instance, attempts: list[Process]) ->
             if earlier.start_s < other.start_s < later.start_s and not set(other.ports).isdisjoint(earlier.ports):
                 text = f"{other.task_id} got a port of {instance}, which was down"
                 yield Breach(Promise.MEMBERS_KEEP_ADDRESSES, other.start_s, text)
+
+
+def _check_data(facts: Facts, instance: Instance, attempts: list[Process]) -> Iterator[Breach]:
+    job = instance.job
+    copies = {made.copy for made in facts.record.volume_copies}
+    # Where an operator has made volumes by hand, a plain retry may have followed a restore.
+    verbs = ("retry-empty", "retry") if facts.record.reserved_hosts else ("retry-empty",)
+    retries = [request for request in job.requests if request.verb in verbs]
+
+    for earlier, later in pairwise(attempts):
+        reported_s = earlier.start_s + IN_FLIGHT_S
+        is_known = earlier.end_s > reported_s and facts.calm.on(earlier.host).holds(earlier.start_s, reported_s)
+        if not is_known or earlier.job_id != later.job_id:
+            continue
+        if any(retry.sent_s <= later.start_s and retry.done_s >= earlier.start_s for retry in retries):
+            continue
+
+        for volume, directory in later.volumes.items():
+            is_own = volume.startswith(f"{job.file.role}/{job.name}.")
+            if is_own and earlier.volumes.get(volume, directory) != directory and directory not in copies:
+                text = f"{later.task_id} got an empty {volume} in place of that of {earlier.task_id}"
+                yield Breach(Promise.NO_EMPTY_RESTARTS, later.start_s, text)
 
 
 def _check_minimum(facts: Facts, job: JobTrace, process: Process) -> Iterator[Breach]:

@@ -377,6 +377,8 @@ class Requests:
                     self._add_version(job, operation, data | changes | {"task": groups})
                 case instructions.Cancel():
                     self._add_request(job, operation, "cancel-task")
+                case instructions.Retry(empty=True):
+                    self._add_request(job, operation, "retry-empty")
                 case _ if not isinstance(request, instructions.Show | instructions.Plan | instructions.History):
                     self._add_request(job, operation, request.verb())
         except InvalidInput, ValueError, msgspec.MsgspecError:

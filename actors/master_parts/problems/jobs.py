@@ -300,8 +300,8 @@ def _of_fault(view: View, framework: FrameworkEntry, progress: Progress, fault: 
             remedy = "Correct the service, and retry."
             line = command("service", "retry", number)
         case "volume-lost":
-            title = f"{name} has lost its volume"
-            text = f"{fault.text} was destroyed, or its host is gone. {name} does not start without its data."
+            title = f"{name} has lost {'its' if progress.wanted == 1 else 'a'} volume"
+            text = f"{fault.text} was destroyed, or its host is gone. No instance starts without its data."
             remedy = "Restore the volume from a backup, and then retry. To start without the data, add --empty."
             line = command("service", "retry", number)
         case "mount-missing":

@@ -6,9 +6,8 @@ never created, was destroyed, or is on an agent that is gone. While the agent is
 volume is created while an agent that may have it is away. All volumes of an instance have one home, where a missing one
 is created.
 
-A service's only instance has no peer from which it could fill a new volume. So if a volume that it has used is missing,
-the instance waits for its owner's `retry`. It does so even once the volume exists again, since a restore may be half
-done.
+If a volume that an instance has used is missing, the instance waits for its owner's `retry`: only the owner knows
+whether peers can fill a new volume. It waits even once the volume exists again, since a restore may be half done.
 """
 
 from __future__ import annotations
@@ -195,8 +194,6 @@ class ServiceVolumes:
         found = existing & set(volume_ids)
         needed = {mount.volume_id for mount in self._state.spec.own_mounts(instance.index)}
         lost = needed.intersection(instance.used_volumes) - found
-        if self._state.spec.instances > 1:
-            lost = set()
         self._state.set_volumes(instance, used=found | lost, lost=lost)
 
     def note_running(self, task_id: TaskId) -> None:

@@ -404,18 +404,19 @@ def layout(sim: SimCluster) -> list[tuple[int, list[str]]]:
     return [(len(agent.running()), [one.volume_id for one in agent.volumes]) for agent in sim.agents]
 
 
-def power_off_an_instance() -> tuple[SimCluster, int]:
+def power_off_an_instance() -> tuple[SimCluster, SimFramework, int]:
     sim = start(3, master={"reregister_window_ms": 10_000})
-    serve(sim)
+    service = serve(sim)
     at = layout(sim).index((1, ["db.data.0"]))
     sim.agents[at].crash(machine=True)
     sim.run(100)
-    return sim, at
+    instruct(sim, service, do="retry", empty=True)  # refused, since a volume whose host is only away is not lost
+    return sim, service, at
 
 
 @pytest.mark.slow
 def test_an_instance_waits_for_the_agent_of_its_volume_and_returns_to_it() -> None:
-    sim, at = power_off_an_instance()
+    sim, _, at = power_off_an_instance()
     assert sorted(layout(sim)) == [(0, []), (0, ["db.data.0"]), (1, ["db.data.1"])]
 
     sim.agents[at].start()
@@ -424,12 +425,14 @@ def test_an_instance_waits_for_the_agent_of_its_volume_and_returns_to_it() -> No
 
 
 @pytest.mark.slow
-def test_an_instance_starts_anew_when_its_agent_is_marked_gone() -> None:
-    sim, at = power_off_an_instance()
+def test_an_instance_whose_agent_is_marked_gone_starts_empty_at_its_owners_word() -> None:
+    sim, service, at = power_off_an_instance()
     (agent_id,), sim.agents[at].host.gone = sim.leader.cluster.inactive_agents, True
     sim.clients.ask(lambda operation_id: MarkAgentGone(operation_id, agent_id))
     sim.run(20)
+    assert sorted(layout(sim)) == [(0, []), (0, ["db.data.0"]), (1, ["db.data.1"])]
 
+    instruct(sim, service, do="retry", empty=True)
     assert sorted(layout(sim)) == [(0, ["db.data.0"]), (1, ["db.data.0"]), (1, ["db.data.1"])]
 
 

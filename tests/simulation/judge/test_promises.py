@@ -296,6 +296,10 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.GANGS_HOLD, lambda: edited(good_day(), of(good_day(), "gang")[:1])),
     (Promise.PLACEMENT_HOLDS, lambda: changed(good_day(), "web", 1, host=of(good_day(), "web")[0].host)),
     (Promise.PLACEMENT_HOLDS, lambda: changed(full_day(), "second", 0, start_s=of(full_day(), "first")[0].end_s - 10)),
+    (
+        Promise.NO_EMPTY_RESTARTS,
+        lambda: changed(store_day(), "db", -1, volumes=dict.fromkeys(of(store_day(), "db")[-1].volumes, "new")),
+    ),
     (Promise.MOVES_KEEP_DATA, moved_without_a_copy),
     (Promise.CHECKPOINTS_ARE_FOUND, lambda: changed(training_day(), "train", 1, inherited={})),
     (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),

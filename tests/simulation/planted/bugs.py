@@ -935,6 +935,14 @@ OF_EXECUTORS = (
 
 OF_STORES = (
     Bug(
+        "member-restarts-empty",
+        "jobs",
+        "A shard whose host is gone starts on an empty volume, and tells its clients that their keys do not exist.",
+        "features.jobs.service.volumes",
+        old="        lost = needed.intersection(instance.used_volumes) - found\n",
+        new="        lost = set()\n",
+    ),
+    Bug(
         "member-forgets-its-ports",
         "jobs",
         "An update moves a store's members to the lowest free ports, where their peers do not find them.",

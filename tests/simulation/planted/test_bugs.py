@@ -79,7 +79,7 @@ def test_a_drawn_store_breaks_a_promise_only_with_its_bug(bug: Bug) -> None:
         breach = planted.submit(first_breach, range(60)).result()
 
     assert breach is not None
-    assert breach.promise in (Promise.MINIMUM_HOLDS, Promise.MEMBERS_KEEP_ADDRESSES)
+    assert breach.promise in (Promise.MINIMUM_HOLDS, Promise.MEMBERS_KEEP_ADDRESSES, Promise.NO_EMPTY_RESTARTS)
     assert first_breach([breach.seed]) is None
 
 

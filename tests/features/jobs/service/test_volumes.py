@@ -47,12 +47,18 @@ def test_the_instance_does_not_start_on_a_restore_that_may_be_half_done() -> Non
     assert scene.hosts("db") == {agent_id}
 
 
-def test_an_instance_with_peers_starts_empty() -> None:
+def test_an_instance_with_peers_waits_for_its_owner_too() -> None:
     scene = Scene()
-    scene.apply("etcd", volume=VOLUME, instances=2)
-    scene.lose_host_of("etcd")
+    scene.apply("shards", volume=VOLUME, instances=2, cpus=5)
+    scene.lose_host_of("shards")
+    scene.restart_leader()
+    scene.do("shards", "retry")
+    assert scene.tasks("shards") == ["shards.1.1"]
+    assert "shards has lost a volume. shards.data.0 was destroyed" in scene.problems()
 
-    assert len(scene.tasks("etcd")) == 2
+    scene.do("shards", "retry", empty=True)
+    assert scene.tasks("shards") == ["shards.0.2", "shards.1.1"]
+    assert scene.problems() == ""
 
 
 def test_no_empty_volume_can_be_accepted_in_advance() -> None:

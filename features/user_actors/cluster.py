@@ -27,8 +27,16 @@ from mesos_actor.features.user_actors.api import Actor, Answer, DeadLetter, Grou
 from mesos_actor.features.user_actors.api import SpawnOptions as SpawnOptions
 from mesos_actor.features.user_actors.caller import Call
 from mesos_actor.features.user_actors.client import Client, OnAnswer
-from mesos_actor.features.user_actors.codec import Codec, MakeArray, encode_arguments, encoded, name_of
+from mesos_actor.features.user_actors.codec import (
+    Codec,
+    MakeArray,
+    arguments_layout,
+    encode_arguments,
+    encoded,
+    name_of,
+)
 from mesos_actor.features.user_actors.directory import HEARTBEAT_S
+from mesos_actor.features.user_actors.fingerprints import COMPILER, fingerprint_of
 from mesos_actor.features.user_actors.frames import (
     MAX_NAMES,
     MAX_RECORD_BYTES,
@@ -37,6 +45,8 @@ from mesos_actor.features.user_actors.frames import (
     Location,
     Outcome,
     Spec,
+    split_layout,
+    with_layout,
 )
 from mesos_actor.features.workers.environment import Environment, surroundings_of
 from mesos_actor.features.workers.values import Handle, Outbox, Parcel
@@ -76,12 +86,13 @@ class Settleable(Answer[Any], Protocol):
 
 class Packed(NamedTuple):
     """An actor's class in the form that is sent to workers: the `code` and `modules` of a `Spawn`, and the `workdir` of
-    its `Spec`.
+    its `Spec`, with a digest for its `fingerprint` if the class has a source file.
     """
 
     code: bytes
     modules: str = ""
     workdir: str = ""
+    source_digest: str = ""
 
 
 class ClassTable:
@@ -139,8 +150,9 @@ class BaseCluster(abc.ABC):
     ) -> Ref[A]:
         """Start `kind(*args)` as an actor, and return its address as soon as the supervisor has recorded it.
 
-        If an actor of this class has the `name` already, returns that actor and changes nothing. If one with the name
-        has failed, or was stopped with `keep_state`, the new actor gets its state. `group` adds the actor to a group.
+        If an actor of this class has the `name` already, with the same code and arguments, returns that actor and
+        changes nothing. If one with the name has failed, or was stopped with `keep_state`, the new actor gets its
+        state. `group` adds the actor to a group.
 
         Example:
             counter = cluster.spawn(Counter, name="visits", cpus=0.5, detached=True)
@@ -153,7 +165,8 @@ class BaseCluster(abc.ABC):
             options: Its resources, placement and restarts; see `SpawnOptions`.
 
         Raises:
-            InvalidInput: The class, its arguments or an option is invalid, or the supervisor refuses.
+            InvalidInput: The class, its arguments or an option is invalid, the name belongs to an actor with other code
+                or arguments, or the supervisor refuses.
             Unavailable: The supervisor has not answered in time. The actor may exist all the same.
         """
         if name is None and options.get("detached"):
@@ -328,7 +341,9 @@ class BaseCluster(abc.ABC):
         task, environment = self._admit(task_keys(kind, options))
         description, image, requirements = environment
         spec, parcel = checked_spec(kind, args, group, self.identity, options, task, self._codec, outbox)
-        code, modules, workdir = self._pack(kind, task, environment)
+        code, modules, workdir, source_digest = self._pack(kind, task, environment)
+        if source_digest:
+            spec.fingerprint[f"code {COMPILER} source"] = source_digest
         spec = msgspec.structs.replace(
             spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image, workdir=workdir
         )
@@ -474,11 +489,14 @@ def checked_spec(
     parcel = None
     if outbox is None:
         arguments = encoded("arguments", given, MAX_ARGUMENTS_BYTES)
+        arguments = with_layout(arguments_layout(given), arguments)
     else:
         arguments, parcel = encode_arguments("arguments", given, outbox, MAX_ARGUMENTS_BYTES)
     codec.check(kind, arguments, parcel)
 
+    layout, arguments = split_layout(arguments)
     spec = _spec(kind, arguments, group, "" if options.get("detached") else owner, options, task)
+    spec = msgspec.structs.replace(spec, layout=layout, fingerprint=fingerprint_of(kind, *given))
     try:
         msgspec.json.decode(msgspec.json.encode(spec), type=Spec)
     except msgspec.ValidationError as error:

@@ -18,7 +18,15 @@ import msgspec.inspect
 from msgspec.msgpack import Decoder, Encoder, Ext
 
 from mesos_actor.features.user_actors.api import Actor, Group, Handler, Ref, Sender, checked_name, error_of
-from mesos_actor.features.user_actors.frames import MANIFEST, MAX_RECORD_BYTES, Outcome, encode
+from mesos_actor.features.user_actors.frames import (
+    MANIFEST,
+    MAX_RECORD_BYTES,
+    Outcome,
+    encode,
+    split_layout,
+    with_layout,
+)
+from mesos_actor.features.user_actors.layouts import encode_layout, retype, type_info
 from mesos_actor.features.user_actors.state import StoredValue
 from mesos_actor.features.user_actors.value_types import NATIVE, TEXT_TYPES, Layout, flatten, restore
 from mesos_actor.features.workers.inbox import Store
@@ -37,6 +45,8 @@ from mesos_actor.protocol.errors import InvalidInput
 
 MAX_CACHED = 1_024
 """Limit on each cache of signatures and decoders."""
+MAX_LAYOUT_BYTES = MAX_RECORD_BYTES // 4
+"""Limit on the layouts of a call's arguments, which share a frame or a record with the arguments."""
 _REF = 1
 """The number of the msgpack extension type for references to actors."""
 _GROUP = 2
@@ -61,6 +71,8 @@ _EXTENSIONS = Decoder(Ext)
 _PUT_LIBRARIES = ("pandas", "pyarrow", "torch")
 """The libraries with whose classes a parameter may be annotated, although their values arrive only by `put`."""
 _LAYOUTS = Decoder(tuple[bytes, Layout])
+_CALL_LAYOUTS = Decoder(Layout)
+_ARGUMENT_LAYOUTS = Decoder(list[bytes])
 _ARRIVING = (*NATIVE, *TEXT_TYPES.values(), list, dict, range, deque, Counter, Ref, Group)
 """The classes of which a value can arrive for an annotation that msgspec does not know."""
 _SUPPORTED = (
@@ -68,7 +80,15 @@ _SUPPORTED = (
     "IP addresses, enums, dataclasses, msgspec.Struct, NumPy arrays of numbers, Ref or Group; "
     "any other argument can be passed as `cluster.put(value)`, to a parameter that is annotated with `Any`"
 )
-_DECODING_ERRORS = (msgspec.DecodeError, ValueError, TypeError, ArithmeticError, RecursionError)
+_DECODING_ERRORS = (
+    msgspec.DecodeError,
+    ValueError,
+    TypeError,
+    ArithmeticError,
+    LookupError,
+    AttributeError,
+    RecursionError,
+)
 MakeArray = Callable[[str, tuple[int, ...], bytes | memoryview], Any]
 _Plan = tuple[list[Decoder[Any]], list[Decoder[Any]]]
 """The decoders of a call's positional and keyword arguments."""
@@ -122,6 +142,24 @@ def encoded(what: str, value: Any, max_bytes: int = MAX_VALUE_BYTES) -> bytes:
     return data
 
 
+def encode_result(what: str, value: Any) -> bytes:
+    """Like `encoded`, with the value's layout."""
+    data = encoded(what, value)
+    try:
+        return with_layout(encode_layout(value, MAX_VALUE_BYTES - len(data)), data)
+    except RecursionError as error:
+        raise InvalidInput(f"{what}: {error}") from None
+
+
+def arguments_layout(arguments: Arguments) -> bytes:
+    """Return the layouts of the positional and then the keyword arguments, encoded; empty if none has one."""
+    values = (*arguments[0], *arguments[1].values())
+    if NATIVE.issuperset(map(type, values)):
+        return b""
+    layouts = [encode_layout(value, MAX_LAYOUT_BYTES // len(values)) for value in values]
+    return encode(layouts) if any(layouts) else b""
+
+
 class _NotInline(Exception):
     """Stops the encoding of arguments that turn out to need a manifest."""
 
@@ -156,17 +194,18 @@ def encode_arguments(
     """Return the arguments as they are sent, and the parcel to keep alive if they have large values or handles. Raises
     InvalidInput, naming `what`."""
     try:
+        layout = arguments_layout(arguments)
         with contextlib.suppress(_NotInline):
             if any(map(_is_large_bytes, arguments[0])) or any(map(_is_large_bytes, arguments[1].values())):
                 raise _NotInline
             data = _INLINE_ENCODER.encode(arguments)
             if len(data) <= inline_bytes:
-                return data, None
+                return with_layout(layout, data), None
             del data
         parcel = _pack_arguments(arguments, Packer(outbox))
     except (TypeError, ValueError, OverflowError, RecursionError, InvalidInput) as error:
         raise InvalidInput(f"{what}: {error}") from None
-    return MANIFEST + encode(parcel.manifest), parcel
+    return with_layout(layout, MANIFEST + encode(parcel.manifest)), parcel
 
 
 def _pack_arguments(arguments: Arguments, packer: Packer) -> Parcel:
@@ -187,6 +226,7 @@ def _pack_arguments(arguments: Arguments, packer: Packer) -> Parcel:
 
 def manifest_of(arguments: bytes) -> Manifest | None:
     """Return the manifest of encoded arguments, if they have one. Raises InvalidInput."""
+    _, arguments = split_layout(arguments)
     if not arguments.startswith(MANIFEST):
         return None
     try:
@@ -291,24 +331,29 @@ class Codec:
             return None, error_of(outcome, data)
         try:
             kind = Any if isinstance(handler, str) else annotations_of(handler).get("return", Any)
-            return self.decode("the handler has run, but its result does not match its annotation", data, kind), None
+            layout, data = split_layout(data)
+            value = self.decode("the handler has run, but its result does not match its annotation", data, kind)
+            return _retyped(value, layout, kind), None
         except InvalidInput as error:
             return None, error
+        except _DECODING_ERRORS as error:
+            fix = "annotate the result, and give `ask` the method in place of its name"
+            return None, InvalidInput(f"the handler has run, but its result is lost: {error}; {fix}")
 
     def arguments(self, function: Callable[..., Any], data: bytes) -> tuple[list[Any], dict[str, Any]]:
         """Return the positional and keyword arguments for a handler or constructor, without `self`."""
         try:
+            layout, data = split_layout(data)
             args, kwargs = _ARGUMENTS.decode(data)
             positional, named = self._plan(function, len(args), tuple(kwargs))
             values = [decoder.decode(raw) for decoder, raw in zip(positional, args, strict=True)]
-            if not kwargs:
-                return values, {}
-            return values, {key: decoder.decode(kwargs[key]) for decoder, key in zip(named, kwargs, strict=True)}
+            keywords = {key: decoder.decode(kwargs[key]) for decoder, key in zip(named, kwargs, strict=True)}
+            return _retyped_arguments(values, keywords, layout, (positional, named))
         except _DECODING_ERRORS as error:
             raise InvalidInput(f"the arguments of {function.__qualname__}: {error}") from None
 
     def large_arguments(
-        self, function: Callable[..., Any], manifest: Manifest, store: Store
+        self, function: Callable[..., Any], manifest: Manifest, layout: bytes, store: Store
     ) -> tuple[list[Any], dict[str, Any]]:
         """Like `arguments`, once `store` holds the parts of `manifest`."""
 
@@ -329,7 +374,7 @@ class Codec:
             args, kwargs = _ARGUMENTS.decode(manifest.inline or b"".join(map(store.map, manifest.stream)))
             positional, named = self._plan(function, len(args), tuple(kwargs))
             keywords = dict(zip(kwargs, map(decode, named, kwargs.values()), strict=True))
-            return list(map(decode, positional, args)), keywords
+            return _retyped_arguments(list(map(decode, positional, args)), keywords, layout, (positional, named))
         except Exception as error:  # noqa: BLE001 - a handle's pickle may raise anything
             raise InvalidInput(f"the arguments of {function.__qualname__}: {type(error).__name__}: {error}") from None
 
@@ -410,6 +455,20 @@ class Codec:
         if code != _REF or len(members) != 1:
             raise ValueError(f"the msgpack extension {code} is not a reference")
         return members[0]
+
+
+def _retyped(value: Any, layout: bytes, kind: Any) -> Any:
+    return retype(value, _CALL_LAYOUTS.decode(layout), type_info(kind)) if layout else value
+
+
+def _retyped_arguments(
+    args: list[Any], kwargs: dict[str, Any], layout: bytes, plan: _Plan
+) -> tuple[list[Any], dict[str, Any]]:
+    if not layout:
+        return args, kwargs
+    kinds = (decoder.type for decoders in plan for decoder in decoders)
+    values = list(map(_retyped, [*args, *kwargs.values()], _ARGUMENT_LAYOUTS.decode(layout), kinds, strict=True))
+    return values[: len(args)], dict(zip(kwargs, values[len(args) :], strict=True))
 
 
 def _as_handle(raw: msgspec.Raw) -> Ext | None:

@@ -220,7 +220,9 @@ class Directory:
         if other := next((member for member in self._members(spec.group) if _rules(member.spec) != _rules(spec)), None):
             text = f"{other.name} has strategy, max_restarts and period_s {_rules(other.spec)}"
             raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
-        spec_bytes = len(spec.arguments) + len(encode(spec.env)) + _checked_size_bytes(spec.surroundings)
+        spec_bytes = (
+            len(spec.arguments) + len(spec.layout) + len(encode(spec.env)) + _checked_size_bytes(spec.surroundings)
+        )
         needed_bytes = len(names) * (spec_bytes + ENTRY_BYTES) + len(request.code)
         if names and (text := self._space_error(needed_bytes + len(request.requirements))):
             raise InvalidInput(text)
@@ -260,6 +262,11 @@ class Directory:
             raise InvalidInput(f"name: {name!r} is a {old.spec.class_name}, not a {spec.class_name}; stop it first")
         if old is not None and (self._is_orphaned(old) if old.is_wanted else old.agent_id):
             raise Unavailable(f"the actor {name} is still stopping")
+        if old is not None and old.is_wanted and (differences := _differences(old.spec, spec)):
+            raise InvalidInput(
+                f"name: the actor {name!r} exists with other {differences}; replace it after "
+                f"cluster.stop({name!r}, keep_state=True), or use it as it is with cluster.lookup({name!r})"
+            )
         return old is None or not old.is_wanted
 
     def _is_orphaned(self, entry: Entry) -> bool:
@@ -363,7 +370,10 @@ class Directory:
             entry.ends_s = now_s + entry.spec.time_limit_s
             self._save(entry)
         records = {key: self._records[f"{_STATE}{entry.name}/{key}"] for key in self._state[entry.name]}
-        start = frames.Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
+        spec = entry.spec
+        start = frames.Start(
+            self._records[_CODE + entry.code], spec.arguments, records, spec.layout, bool(spec.fingerprint)
+        )
         return frames.Grant(message.task_id, message.sent_s, commit, start)
 
     def _execute_for(self, parent: Entry, request: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
@@ -395,6 +405,8 @@ class Directory:
             workdir=parent.spec.workdir,
             surroundings=parent.spec.surroundings,
         )
+        if not parent.spec.fingerprint:  # the leader does not see this request, and the upgrade may be unfinished
+            spec = spec.without_additions()
         return msgspec.structs.replace(request, spec=spec, modules=parent.modules, requirements=requirements)
 
     def _commit(self, entry: Entry, report: frames.Report) -> str:
@@ -481,7 +493,9 @@ class Directory:
     def _settle(self, entry: Entry) -> None:
         """Save an entry, and delete the state of an actor that has ended for good."""
         if not entry.is_wanted and not entry.agent_id:
-            entry.spec = msgspec.structs.replace(entry.spec, arguments=b"", env={}, surroundings=Command(()))
+            entry.spec = msgspec.structs.replace(
+                entry.spec, arguments=b"", layout=b"", env={}, surroundings=Command(())
+            )
             for key in list(self._state[entry.name]) if not entry.keeps_state else ():
                 del self._state[entry.name][key]
                 self._put(f"{_STATE}{entry.name}/{key}", None)
@@ -578,6 +592,12 @@ def _archives_of(spec: Spec) -> list[str]:
 
 def _printed_bytes(printed: frames.Printed) -> int:
     return len(printed.stdout) + len(printed.stderr)
+
+
+def _differences(old: Spec, new: Spec) -> str:
+    """Return what differs, as in "arguments and code". A digest that only one of them has cannot tell."""
+    keys = (key for key, digest in new.fingerprint.items() if old.fingerprint.get(key, digest) != digest)
+    return " and ".join(sorted({key.partition(" ")[0] for key in keys}))
 
 
 def _rules(spec: Spec) -> tuple[str, int, float]:

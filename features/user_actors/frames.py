@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from typing import Annotated, Literal
 
 import msgspec
@@ -19,6 +20,8 @@ MANIFEST = b"\xc1"
 """The byte that begins arguments with large values or handles; their `Manifest` follows. msgpack never uses
 this byte.
 """
+_LAYOUT_HEADER = re.compile(rb"\xc9(....)\x09", re.DOTALL)
+"""Begins arguments or a result with a layout (layouts.py). It is msgpack's header of an extension that no value has."""
 MAX_FRAME_BYTES = 8 * BATCH_BYTES
 """Limit on the size of one frame between a caller and an actor."""
 MAX_WINDOW_CALLS = 2_048
@@ -37,6 +40,8 @@ MAX_NAMES = 1_000
 """Limit on the actors that one request names, and thus on a group that is spawned at once."""
 MAX_TEXT_CHARS = 8_000
 """A reason or traceback is cut to this length."""
+BY_SUPERVISOR = b"supervisor"
+"""The data of a refusal that comes from the supervisor, and not from the leader."""
 PROGRAM = "program-"
 """The prefix of a program's identity, and thus of its channels."""
 TENURE_S = 20.0
@@ -81,6 +86,20 @@ def joined(pieces: bytearray) -> bytes:
     return whole
 
 
+def with_layout(layout: bytes, data: bytes) -> bytes:
+    """Put an encoded layout, if there is one, before arguments or a result."""
+    return b"".join((b"\xc9", len(layout).to_bytes(4), b"\x09", layout, data)) if layout else data
+
+
+def split_layout(data: bytes) -> tuple[bytes, bytes]:
+    """Undo `with_layout`."""
+    header = _LAYOUT_HEADER.match(data)
+    if header is None:
+        return b"", data
+    end = header.end() + int.from_bytes(header[1])
+    return data[header.end() : end], data[end:]
+
+
 class Request(Struct, array_like=True, frozen=True):
     """A frame from a caller to an actor, which carries calls and confirms results. Frames may be lost, repeated or
     reordered, because they state absolute positions.
@@ -108,6 +127,8 @@ class Request(Struct, array_like=True, frozen=True):
     """A reply has shown that earlier results were lost."""
     answer: Answer | None = None
     """If set, the frame only answers a `question`."""
+    takes_layouts: bool = False
+    """Whether results may begin with a layout, which release 0.7 cannot read."""
 
 
 class Reply(Struct, array_like=True, frozen=True):
@@ -135,6 +156,8 @@ class Reply(Struct, array_like=True, frozen=True):
     """Unused. It keeps its place, because this frame is sent as an array."""
     question: Question | None = None
     """If set, the frame only asks about the caller's large values."""
+    takes_layouts: bool = False
+    """Whether arguments may begin with a layout, which release 0.7 cannot read."""
 
 
 class LaneAddress(Struct, frozen=True):
@@ -179,6 +202,14 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     surroundings: Command = Command(())
     """The rest of its worker's command: the container, the files, the user and so on. Children inherit it."""
     time_limit_s: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
+    layout: Blob = b""
+    """That of the arguments."""
+    fingerprint: Annotated[dict[Token, Token], Meta(max_length=8)] = {}
+    """Digests of the arguments and the code, by what they cover. Empty before the upgrade to 0.8 is finished."""
+
+    def without_additions(self) -> Spec:
+        """Return the spec as it may be stored before the upgrade to 0.8 is finished."""
+        return msgspec.structs.replace(self, layout=b"", fingerprint={})
 
 
 class Code(Struct, frozen=True):
@@ -357,6 +388,10 @@ class Start(Struct, frozen=True):
     code: bytes
     arguments: bytes
     records: dict[str, bytes]
+    layout: bytes = b""
+    """That of the arguments."""
+    stores_layouts: bool = False
+    """Whether receipts may have layouts, because the cluster cannot go back to 0.7."""
 
 
 class Grant(Struct, frozen=True, tag=True):

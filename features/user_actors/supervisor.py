@@ -117,7 +117,7 @@ class ActorSupervisor(BuiltInFramework):
                 self._check_role(request)
             locations = self.directory.execute(request, self.now_s)
         except (msgspec.DecodeError, UnicodeDecodeError, InvalidInput) as error:
-            self.answer(instruction, ok=False, reason="invalid", text=str(error))
+            self.answer(instruction, ok=False, reason="invalid", text=str(error), data=frames.BY_SUPERVISOR)
         except Unavailable as error:
             self.answer(instruction, ok=False, reason="busy", text=str(error))
         else:

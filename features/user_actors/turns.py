@@ -33,8 +33,8 @@ from mesos_actor.features.user_actors.codec import (
     Codec,
     constructor_of,
     encode_arguments,
+    encode_result,
     encode_stored,
-    encoded,
     handlers_of,
     manifest_of,
     name_of,
@@ -54,6 +54,7 @@ from mesos_actor.features.user_actors.frames import (
     WireCall,
     WireResult,
     encode,
+    split_layout,
 )
 from mesos_actor.features.user_actors.state import DurableState
 from mesos_actor.features.workers.inbox import Inbox, Source
@@ -89,6 +90,7 @@ class Session:
         self.peer = b""
         self.heard_s = 0.0
         self.keep_s = 0
+        self.takes_layouts = False
         self.queue: deque[WireCall] = deque()
         self.started = 0
         #: The results from the index `confirmed` on, of which those before the index `sent` were sent.
@@ -146,6 +148,7 @@ class Mailbox:
             return
 
         session.keep_s = request.keep_s
+        session.takes_layouts |= request.takes_layouts
         if request.leave:
             self._forget(session)
             return
@@ -178,7 +181,8 @@ class Mailbox:
         """Return the next call with its session and position, or None. The call then counts as started."""
         while self._ready:
             session = next(iter(self._ready))
-            lacks_values = session.queue[0][1].startswith(MANIFEST) and not self._has_next_values(session, now_s)
+            _, arguments = split_layout(session.queue[0][1])
+            lacks_values = arguments.startswith(MANIFEST) and not self._has_next_values(session, now_s)
             del self._ready[session]
             if lacks_values:
                 continue  # their arrival makes it ready again
@@ -294,7 +298,9 @@ class Mailbox:
         output = self._read_output() if session.channel.startswith(self._reader) else (b"", b"")
         fields = (received, first, results, has_gap, closed_at, False, self._reason or "", output)
         session.has_gap &= not is_last
-        self._reply(session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields)))
+        self._reply(
+            session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields, takes_layouts=True))
+        )
 
     def _open(self, channel: str) -> Session:
         if len(self.sessions) >= MAX_SESSIONS:
@@ -447,7 +453,7 @@ class Turns:
             return self._codec.arguments(function, arguments)
         if error := session.fetches.get(position):
             raise InvalidInput(error)
-        return self._codec.large_arguments(function, manifest, self._mailbox.inbox.store)
+        return self._codec.large_arguments(function, manifest, split_layout(arguments)[0], self._mailbox.inbox.store)
 
     def queue_due_timers(self, now_s: float) -> None:
         """Queue the turns of the timers that are due. Timers that they set wait for the next call of this method."""
@@ -591,6 +597,8 @@ class Turns:
             self._starting = None
         if job.session is not None:
             self._note_receipt(job, outcome, data)
+            if not job.session.takes_layouts:
+                _, data = split_layout(data)
             job.session.results_bytes += len(data)
             self._state.after_commit(partial(self._mailbox.answer, job.session, job.position, outcome, data))
 
@@ -737,7 +745,7 @@ class Turns:
 
 def _result(value: Any) -> tuple[Outcome, bytes]:
     try:
-        return Outcome.OK, encoded("the handler has run, but its result cannot be sent", value)
+        return Outcome.OK, encode_result("the handler has run, but its result cannot be sent", value)
     except InvalidInput as error:
         return Outcome.REJECTED, _text(str(error))
 

@@ -40,11 +40,13 @@ TEXT_TYPES = _by_name(
     ipaddress.IPv6Network,
 )
 """Types that msgspec does not know, and for which `kind(str(value)) == value`. They travel with their names."""
-_SCALARS = _by_name(bytearray, date, datetime, time, timedelta, Decimal, UUID)
-_SEQUENCES = _by_name(list, tuple, set, frozenset, deque)
-_MAPPINGS = _by_name(dict, Counter, OrderedDict, defaultdict)
-_FACTORIES = _by_name(bool, int, float, str, bytes, Decimal, Fraction, timedelta) | _SEQUENCES | _MAPPINGS
+SCALARS = _by_name(bytearray, date, datetime, time, timedelta, Decimal, UUID)
+SEQUENCES = _by_name(list, tuple, set, frozenset, deque)
+MAPPINGS = _by_name(dict, Counter, OrderedDict, defaultdict)
+_FACTORIES = _by_name(bool, int, float, str, bytes, Decimal, Fraction, timedelta) | SEQUENCES | MAPPINGS
 """What the `default_factory` of a persisted defaultdict may be."""
+REFUSED = ""
+"""The type name in the layout of a call's value that only an annotation can rebuild. The option says what it is."""
 NATIVE = frozenset({type(None), bool, int, float, str, bytes})
 """The scalars that return from msgpack as they were."""
 
@@ -67,16 +69,16 @@ def flatten(value: Any) -> tuple[Any, Layout | None]:
     """
     kind = type(value)
     name = kind.__name__
-    if _SCALARS.get(name) is kind:
+    if SCALARS.get(name) is kind:
         return value, Layout(name)
 
-    if _SEQUENCES.get(name) is kind:
+    if SEQUENCES.get(name) is kind:
         items, item_layouts = _flatten_all(value)
         if kind is list and not item_layouts:
             return items, None
         return items, Layout(name, item_layouts, option=getattr(value, "maxlen", None))
 
-    if _MAPPINGS.get(name) is kind:
+    if MAPPINGS.get(name) is kind:
         keys, key_layouts = _flatten_all(value.keys())
         items, item_layouts = _flatten_all(value.values())
         if kind is dict and not key_layouts and not item_layouts:
@@ -84,7 +86,7 @@ def flatten(value: Any) -> tuple[Any, Layout | None]:
         if len(key_layouts) > 1 and len(msgspec.to_builtins(dict.fromkeys(keys), enc_hook=repr)) < len(keys):
             raise TypeError("two keys of a dict would be stored alike, as a date and its text; use keys of one type")
         # A new dict, because msgspec would write an OrderedDict in the order of insertion, despite `move_to_end`.
-        return dict(zip(keys, items, strict=True)), Layout(name, item_layouts, key_layouts, _factory_name(value))
+        return dict(zip(keys, items, strict=True)), Layout(name, item_layouts, key_layouts, factory_name(value))
 
     return value, None
 
@@ -101,7 +103,8 @@ def _flatten_all(values: Collection[Any]) -> tuple[tuple[Any, ...], list[Layout 
     return flat_values, list(layouts)
 
 
-def _factory_name(mapping: dict[Any, Any]) -> str | None:
+def factory_name(mapping: dict[Any, Any]) -> str | None:
+    """Return the name of a defaultdict's factory. Raises TypeError if it is the user's own."""
     factory = getattr(mapping, "default_factory", None)
     if factory is None:
         return None
@@ -116,20 +119,24 @@ def restore(flat: Any, layout: Layout | None) -> Any:
     if layout is None:
         return flat
     name = layout.type_name
-    if name in _SCALARS:
-        return msgspec.convert(flat, _SCALARS[name])
+    if name == REFUSED:
+        raise TypeError(f"{layout.option} cannot arrive without an annotation that names its type")
+    if name in SCALARS:
+        return msgspec.convert(flat, SCALARS[name])
 
-    if name in _SEQUENCES:
+    if name in SEQUENCES:
         items = _restore_all(flat, layout.items)
         if isinstance(layout.option, int):
             return deque(items, layout.option)
-        return _SEQUENCES[name](items)
+        return SEQUENCES[name](items)
 
+    if len(layout.keys) > len(flat):
+        raise TypeError("two keys of a dict were sent alike, as a date and its text; use keys of one type")
     keys = _restore_all(flat.keys(), layout.keys)
     mapping = dict(zip(keys, _restore_all(flat.values(), layout.items), strict=True))
     if name == "defaultdict":
         return defaultdict(_FACTORIES.get(str(layout.option)), mapping)
-    return _MAPPINGS[name](mapping)
+    return MAPPINGS[name](mapping)
 
 
 def _restore_all(flat_values: Iterable[Any], layouts: list[Layout | None]) -> Iterable[Any]:

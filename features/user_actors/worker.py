@@ -30,6 +30,7 @@ from mesos_actor.features.user_actors.frames import (
     LaneAddress,
     WireCall,
     encode,
+    with_layout,
 )
 from mesos_actor.features.user_actors.state import DurableState
 from mesos_actor.features.user_actors.turns import Mailbox, Turns
@@ -314,11 +315,12 @@ class Incarnation:
             self._repeat_s = FIRST_REPEAT_S
             self._mailbox.forget_silent(self._now_s)
         elif self._turns is None and grant.start is not None:
-            self.state = DurableState(grant.start.records, self.assignment.epoch)
+            self.state = DurableState(grant.start.records, self.assignment.epoch, grant.start.stores_layouts)
             self._turns = Turns(self.assignment.name, self._rng, self.state, self._mailbox, self)
             if self._observer is not None:
                 self._observer.on_loaded(self)
-            self._turns.start(partial(self._platform.load, grant.start.code), grant.start.arguments)
+            arguments = with_layout(grant.start.layout, grant.start.arguments)
+            self._turns.start(partial(self._platform.load, grant.start.code), arguments)
             self._repeat_s = FIRST_REPEAT_S
             self._report()
 

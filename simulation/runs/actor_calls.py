@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesos_actor.features.user_actors.api import error_of
-from mesos_actor.features.user_actors.frames import REPLIES, REQUESTS, Outcome, Reply, Request
+from mesos_actor.features.user_actors.frames import REPLIES, REQUESTS, Outcome, Reply, Request, split_layout
 from mesos_actor.protocol.messages.lane import LaneFrame
 
 
@@ -69,6 +69,7 @@ def _actor_of(call: _CallId) -> str:
 
 
 def _arguments_text(data: bytes) -> str:
+    _, data = split_layout(data)
     try:
         args, kwargs = msgspec.msgpack.decode(data, type=tuple[list[object], dict[str, object]], ext_hook=_elide)
     except msgspec.DecodeError:
@@ -80,7 +81,7 @@ def _result_text(outcome: Outcome, data: bytes) -> str:
     if outcome is Outcome.PIECE:
         return "returned a large value"
     if outcome is Outcome.OK:
-        return f"returned {reprlib.repr(msgspec.msgpack.decode(data, ext_hook=_elide))}"
+        return f"returned {reprlib.repr(msgspec.msgpack.decode(split_layout(data)[1], ext_hook=_elide))}"
     last_line = data.decode(errors="replace").strip().rpartition("\n")[2]
     return f"raised {type(error_of(outcome, data)).__name__}: {last_line}"
 

@@ -190,6 +190,7 @@ class Cluster(ThreadedCluster):
         from mesos_actor.features.user_actors.shell.packing import (
             pack,  # a program that only calls actors needs no pickler
         )
+        from mesos_actor.features.user_actors.shell.sources import source_digest
 
         self._check_open()
         archive, name = self._modules.archive()
@@ -201,7 +202,7 @@ class Cluster(ThreadedCluster):
         if name != sent.name or abs(now_s - sent.at_s) > RENEW_S:
             workdir = store_modules(self._connection, self._role, archive) if name else ""
             sent = self._sent = _SentModules(name, workdir, now_s)
-        return Packed(code, digest_of(name.encode() + program)[:32], sent.workdir)
+        return Packed(code, digest_of(name.encode() + program)[:32], sent.workdir, source_digest(kind))
 
 
 @dataclass(frozen=True)

@@ -112,3 +112,46 @@ def test_the_fault_tests_of_the_guide(bare: Cluster) -> None:
     (bare.directory / "test_guide.py").write_text("\n".join(PIECES[1:]))
 
     assert "4 passed, 3 xfailed" in bare.pytest("test_guide.py", str(EXAMPLES), imports=EXAMPLES)
+
+
+SINGLETON = """
+import sys, time
+from dataclasses import dataclass
+from mesos_actor import Actor, Cluster, InvalidInput
+
+STARTED = time.time()
+RATE = 2
+
+@dataclass
+class Price:
+    cents: int = 1
+
+def scaled(word):
+    return Price(RATE * len(word)).cents if word in {"a", "b", "c"} else STARTED
+
+class Shop(Actor):
+    def __init__(self, words):
+        self.words = words
+
+    def prices(self):
+        return tuple(map(scaled, self.words))
+
+with Cluster() as cluster:
+    try:
+        print(cluster.spawn(Shop, set("abc"), name="shop", detached=True).ask(Shop.prices).result())
+    except InvalidInput as error:
+        print(error)
+"""
+
+
+def test_another_run_gets_a_singleton_only_with_the_same_code_and_arguments(cluster: Cluster) -> None:
+    def run(source: str) -> str:
+        script = cluster.directory / "shop.py"
+        script.write_text(source)
+        return python(cluster, script)
+
+    assert run(SINGLETON) == "(2, 2, 2)\n"
+    assert run(f"# A comment moves all lines.\n{SINGLETON}\nunused = 1") == "(2, 2, 2)\n"
+    assert "exists with other arguments;" in run(SINGLETON.replace('"abc"', '"ab"'))
+    assert "exists with other code;" in run(SINGLETON.replace("RATE = 2", "RATE = 3"))
+    assert "exists with other code;" in run(SINGLETON.replace("RATE *", "RATE +"))

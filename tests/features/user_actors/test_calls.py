@@ -40,7 +40,7 @@ def test_calls_start_in_order_and_messages_have_their_annotated_types(actors: Ba
 
     assert ledger.ask(Ledger.read).result() == [0, 10, 20]
     assert ledger.ask(Ledger.move, Point(1, frozenset("a")), 2, 3, twice=True).result() == Point(11, frozenset("a"))
-    assert ledger.ask("move", {"x": 1}).result() == {"x": 1, "tags": []}
+    assert ledger.ask(Ledger.move, {"x": 1}).result() == Point(1)  # type: ignore[arg-type]
 
 
 @pytest.mark.slow

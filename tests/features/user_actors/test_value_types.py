@@ -18,7 +18,8 @@ from uuid import UUID
 
 import pytest
 
-from mesos_actor import Actor, ActorCrashed, BaseCluster, InProcessCluster, InvalidInput
+from mesos_actor import Actor, ActorCrashed, BaseCluster, InProcessCluster, InvalidInput, Rejected
+from mesos_actor.features.user_actors import caller, turns
 from mesos_actor.features.user_actors.codec import Codec, encode_stored, encoded
 from mesos_actor.features.user_actors.shell.threads import make_array
 from mesos_actor.features.user_actors.state import StoredValue
@@ -116,6 +117,74 @@ def test_an_argument_and_a_result_keep_their_types(cluster: BaseCluster, annotat
     kind = echo_class(annotation)
 
     assert repr(cluster.spawn(kind).ask(kind.echo, value).result()) == repr(value)
+
+
+@dataclass(frozen=True)
+class Note:
+    day: date
+    about: Any
+
+
+@pytest.mark.parametrize(
+    "value", [*(one for one in STANDARD if not isinstance(one, OrderedDict)), dict.fromkeys(SCALARS)]
+)
+def test_a_value_without_an_annotation_arrives_as_it_was_sent(cluster: BaseCluster, value: Any) -> None:
+    class Plain(Actor):
+        def __init__(self, first):  # type: ignore[no-untyped-def]
+            self.first = first
+
+        def echo(self, *args, **kwargs):  # type: ignore[no-untyped-def]
+            return self.first, args, kwargs
+
+    large = bytes(1 << 20)
+    for options in ({}, {"detached": True, "name": "plain"}):
+        plain = cluster.spawn(Plain, value, **options)
+        assert repr(plain.ask("echo", 1, value, key=[value]).result()) == repr((value, (1, value), {"key": [value]}))
+        assert plain.ask("echo", large, value).result() == (value, (large, value), {})
+        cluster.stop(plain)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (object, (1, DAY)),
+        (list, [(1,), DAY]),
+        (set, {(1, DAY)}),
+        (deque, deque([DAY], 2)),
+        (Counter, Counter([DAY])),
+        (tuple[Span, Any], (Span(DAY), {DAY})),
+        (dict[str, Any] | None, {"a": Decimal(1), "b": (1,)}),
+        (list[Note], [Note(DAY, (DAY,)), Note(DAY, {1})]),
+    ],
+)
+def test_the_open_parts_of_an_annotation_keep_their_types(cluster: BaseCluster, annotation: Any, value: Any) -> None:
+    kind = echo_class(annotation)
+
+    assert repr(cluster.spawn(kind).ask(kind.echo, value).result()) == repr(value)
+
+
+@pytest.mark.parametrize("value", [*OWN, reordered(), defaultdict(lambda: 1)])
+def test_a_value_that_only_an_annotation_could_rebuild_is_refused(cluster: BaseCluster, value: Any) -> None:
+    class Giver(Actor):
+        def give(self) -> Any:
+            return [value]
+
+    for annotation in (Any, dict[str, Any]):
+        with pytest.raises(Rejected, match=f"{type(value).__name__}.* cannot arrive without an annotation"):
+            cluster.spawn(echo_class(annotation)).ask("echo", {"a": value}).result()
+    with pytest.raises(InvalidInput, match=f"has run, but .*{type(value).__name__}"):
+        cluster.spawn(Giver).ask(Giver.give).result()
+
+
+@pytest.mark.parametrize(("module", "frame"), [(caller, "Request"), (turns, "Reply")])
+def test_a_peer_of_the_previous_release_gets_no_layout(
+    monkeypatch: pytest.MonkeyPatch, module: Any, frame: str
+) -> None:
+    make = getattr(module, frame)
+    monkeypatch.setattr(module, frame, lambda *args, **fields: make(*args, **fields | {"takes_layouts": False}))
+
+    with InProcessCluster() as cluster:
+        assert cluster.spawn(echo_class(Any)).ask("echo", (1, DAY)).result() == [1, "2026-01-02"]
 
 
 @pytest.mark.parametrize("annotation", [io.BytesIO, Callable[[], int], OrderedDict[str, int], list[Search] | None])

@@ -1,0 +1,132 @@
+"""Digests of an actor's code and arguments, by which a `spawn` of a name that is taken knows whether it means the same
+actor. Pickles and the order of sets differ between two runs of one script, so neither goes into them."""
+
+from __future__ import annotations
+
+import hashlib
+import inspect
+from collections import deque
+from collections.abc import Callable, Iterator
+from types import CodeType, FunctionType, ModuleType
+from typing import Any
+
+from mesos_actor.features.user_actors.codec import constructor_of, encoded
+from mesos_actor.features.user_actors.layouts import fields_of
+from mesos_actor.features.user_actors.value_types import NATIVE
+from mesos_actor.features.workers.values import Handle
+
+COMPILER = hashlib.sha256(inspect.getclosurevars.__code__.co_code).hexdigest()[:8]
+"""Names this Python's compiler by a sample of its bytecode. Digests of code from two compilers cannot be compared."""
+_STANDARD_LIBRARY = inspect.__file__.removesuffix("inspect.py")
+
+
+def fingerprint_of(kind: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, str]:
+    """Return the `fingerprint` of a `Spec`, for arguments that the constructor takes."""
+    named = inspect.signature(constructor_of(kind)).bind(None, *args, **kwargs).arguments
+    code = sorted(repr(_shape_of(part)) for part in own_parts(kind) if not isinstance(part, ModuleType))
+    return {
+        "arguments": _digest_of(dict(named)).hex(),
+        f"code {COMPILER}": _digest_of(code).hex(),
+    }
+
+
+def _digest_of(value: Any) -> bytes:
+    parts: list[bytes | memoryview]
+    if type(value) in (list, tuple) and NATIVE.issuperset(map(type, value)):
+        parts = [encoded("arguments", value)]
+    elif isinstance(value, set | frozenset):
+        parts = [*sorted(map(_digest_of, value))]
+    elif isinstance(value, dict):
+        parts = [*sorted(map(_digest_of, value.items()))]  # one that was made from a set has the set's order
+    elif isinstance(value, list | tuple | deque):
+        parts = [*map(_digest_of, value)]
+    elif (fields := fields_of(value)) is not None:
+        parts = [_digest_of(fields)]
+    elif isinstance(value, Handle):  # the data of its arrays; the rest is a pickle
+        parts = [*sorted(encoded("arguments", part) for part in value.parcel.manifest.buffers)]
+    elif type(value).__name__ == "ndarray":
+        parts = [f"{value.dtype} {value.shape}".encode(), value.ravel().view("u1").data]
+    else:
+        parts = [value if type(value) is bytes else encoded("arguments", value)]
+
+    digest = hashlib.sha256(type(value).__name__.encode())
+    for part in parts:
+        digest.update(part)
+    return digest.digest()[:12]
+
+
+def own_parts(kind: type) -> list[Any]:
+    """Return the class, and the user's classes, functions and modules that it refers to, however indirectly."""
+    found: dict[int, Any] = {id(kind): kind}
+    unread = [kind]
+    while unread:
+        for part in _referred_by(unread.pop()):
+            part = _function_in(part)
+            if id(part) not in found and _is_own(part):
+                found[id(part)] = part
+                unread.append(part)
+    return list(found.values())
+
+
+def names_in(code: CodeType) -> set[str]:
+    """Return the names of the globals and attributes that a function uses."""
+    return set(code.co_names).union(*(names_in(inner) for inner in code.co_consts if isinstance(inner, CodeType)))
+
+
+def _function_in(part: Any) -> Any:
+    """Return the function behind a property, or behind a library's decorator."""
+    if isinstance(part, property):
+        return part.fget
+    if isinstance(part, staticmethod | classmethod):
+        return part.__func__
+    if callable(part) and not isinstance(part, type) and not _is_own(part):
+        return inspect.getattr_static(part, "__wrapped__", part)
+    return part
+
+
+def _referred_by(part: Any) -> Iterator[Any]:
+    if isinstance(part, type):
+        yield from part.__bases__
+        yield from _members_of(part).values()
+    elif isinstance(part, FunctionType):
+        yield getattr(part, "__wrapped__", None)
+        names = names_in(part.__code__)
+        scopes = [part.__globals__]
+        for scope in scopes:
+            for value in (scope[name] for name in names if name in scope):
+                yield value
+                if isinstance(value, ModuleType) and _is_own(value) and all(vars(value) is not old for old in scopes):
+                    scopes.append(vars(value))
+
+
+def _members_of(kind: type) -> dict[str, Callable[..., Any]]:
+    """Return the methods and inner classes, without what Python adds when it first needs it."""
+    members = {name: _function_in(value) for name, value in vars(kind).items() if not name.startswith("__annotate")}
+    return {name: member for name, member in members.items() if isinstance(member, FunctionType | type)}
+
+
+def _is_own(part: Any) -> bool:
+    """Whether `part` is a function, class or module that is neither installed nor Python's nor ours."""
+    if isinstance(part, FunctionType):
+        scope = part.__globals__
+    elif isinstance(part, type | ModuleType):
+        scope = getattr(inspect.getmodule(part), "__dict__", {})
+    else:
+        return False
+    origin = getattr(scope.get("__spec__"), "origin", None) or ""
+    is_installed = "site-packages" in origin or "dist-packages" in origin
+    is_standard = origin in ("built-in", "frozen") or origin.startswith(_STANDARD_LIBRARY)
+    return not (is_installed or is_standard or str(scope.get("__name__")).partition(".")[0] == "mesos_actor")
+
+
+def _shape_of(part: Any) -> Any:
+    """Return what a class, a function or a constant of its code does, without the file and the lines where it is."""
+    if isinstance(part, type):
+        return part.__name__, [base.__name__ for base in part.__bases__], sorted(_members_of(part))
+    if isinstance(part, FunctionType):
+        return _shape_of(part.__code__)
+    if isinstance(part, CodeType):
+        return part.co_qualname, part.co_code, part.co_names, part.co_varnames, _shape_of(part.co_consts)
+    if isinstance(part, frozenset):
+        return sorted(repr(_shape_of(item)) for item in part)
+    return [*map(_shape_of, part)] if isinstance(part, tuple) else part

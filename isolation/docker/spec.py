@@ -333,8 +333,8 @@ def _port_bindings(launch: LaunchContainer, spec: ContainerSpec) -> dict[str, li
 
 
 def _host_ips(launch: LaunchContainer, mapping: PortMapping) -> list[str]:
-    """The addresses at which a published port answers. May block on a name server."""
-    if mapping.host_ip:
+    """The addresses at which a published port answers; an empty one means all. May block on a name server."""
+    if mapping.host_ip or mapping.host_port in launch.command.fixed_ports:
         return [mapping.host_ip]
 
     advertised = launch.default_env.get(environment.HOST_IP, "localhost")

@@ -249,9 +249,6 @@ class NetworkIsolator(BaseIsolator):
                 "the agent with a wider --container-subnet, or wait for one to end"
             )
         self._last = self._last if shared else number
-
-        # `publish` can name an address. On a team's network `ports` cannot, so there a fixed port is open at all.
-        public_ports = launch.command.fixed_ports if launch.replaces_host_network else ()
         endpoint = Endpoint(
             container_id=launch.container_id,
             number=number,
@@ -264,7 +261,7 @@ class NetworkIsolator(BaseIsolator):
             port_ranges=launch.resources.ranges("ports") if launch.replaces_host_network else (),
             made_ns=self._later_ns(),
             segment=launch.segment,
-            public_ports=ranges.canonical((port, port) for port in public_ports),
+            public_ports=ranges.canonical((port, port) for port in launch.command.fixed_ports),
         )
         self._records.write(endpoint.container_id, endpoint)
         self._endpoints[launch.container_id] = endpoint

@@ -234,8 +234,8 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     """Replaces the image's entrypoint, and is followed by `command`. `[]` runs `command` itself."""
     publish: tuple[str, ...] = ()
     """With network `bridge`, `HOST:CONTAINER` forwards a port of the host; append `/udp` for UDP. HOST is a number, or
-    `PORT0`, `PORT1`, … for one of `ports`. The port answers at the host's advertised address and on loopback.
-    `ADDRESS:HOST:CONTAINER` names the address; `0.0.0.0` means all."""
+    `PORT0`, `PORT1`, … for one of `ports`. A port that the cluster chooses answers at the host's advertised address and
+    on loopback, and a fixed one at every address. `ADDRESS:HOST:CONTAINER` names the address; `0.0.0.0` means all."""
     hostname: str = ""
     """The host name inside the container."""
     dropped_capabilities: tuple[str, ...] = ()

@@ -226,7 +226,7 @@ class Command(Value, frozen=True):
     rendered_endpoints: Many[Text] = ()
     """Set by the agent: the host and ports of each endpoint that the files of its templates may name."""
     fixed_ports: Few[int] = ()
-    """The host's ports that the user has named by number. On a team's network, these answer at every address."""
+    """The host's ports that the user has named by number. Only these lead into a container from every address."""
     oom_kill: Id[str] = ""
     """What is killed when memory runs out: the whole `task`, or one `process`. With `process-and-fail`, the task then
     fails even if it exits with 0. Empty: `process` with a terminal, else `task` until a person's session enters."""

@@ -56,8 +56,8 @@ class PortMapping(Value, frozen=True):
     protocol: str = "tcp"
     """`tcp` or `udp`."""
     host_ip: Id[str] = ""
-    """The only IPv4 address of the host at which the port answers; `0.0.0.0`: all. Empty: the host's advertised
-    address and loopback."""
+    """The only IPv4 address of the host at which the port answers; `0.0.0.0`: all. Empty: all for one of
+    `Command.fixed_ports`, and otherwise the host's advertised address and loopback."""
 
 
 class ContainerSpec(Value, frozen=True):

@@ -208,7 +208,7 @@ def test_ports_are_published_on_the_engines_bridge() -> None:
     assert body["HostConfig"]["NetworkMode"] == "bridge"
     assert body["ExposedPorts"] == {"80/tcp": {}, "53/udp": {}}
     assert body["HostConfig"]["PortBindings"] == {
-        "80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "31000"}, {"HostIp": "127.0.0.1", "HostPort": "31001"}],
+        "80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "31000"}, {"HostIp": "", "HostPort": "31001"}],
         "53/udp": [{"HostIp": "10.0.0.7", "HostPort": "31000"}],
     }
     assert "MESOS_ACTOR_PORTS=31000:80/tcp,31001:80/tcp,31000:53/udp" in body["Env"]

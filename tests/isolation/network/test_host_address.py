@@ -21,16 +21,14 @@ from tests.structure.sources import ROOT
 
 @NEEDS_IMAGES
 @pytest.mark.slow
-def test_a_published_port_is_private_unless_it_names_an_address_and_containers_have_the_hosts_mtu(
-    tmp_path: Path,
-) -> None:
+def test_only_a_fixed_port_is_public_and_containers_have_the_hosts_mtu(tmp_path: Path) -> None:
     program = [sys.executable, "-m", "tests.isolation.network.two_networks", str(tmp_path)]
 
     before, after, mtus = json.loads(subprocess.check_output(["unshare", "--net", "--mount", *program], cwd=ROOT))
 
     private = "loopback private"
     public = "loopback private public"
-    assert before == [private, private, "loopback", public, private, public]
+    assert before == [private, public, "loopback", public, private, public]
     assert after == "loopback public"
     assert mtus == [1_400, 1_400]
 

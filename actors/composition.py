@@ -37,6 +37,7 @@ Event = Literal[
     "upgrade_finished",
     "framework_loaded",  # each live `FrameworkEntry`, oldest first, after `term_began`
     "framework_changed",  # the `FrameworkEntry`, after the handler in which it has subscribed, ended, or been woken
+    "job_instructed",  # the id of a framework that a user has asked to change something, or to try again
     "link_lost",  # the `Node` of a process that is no longer connected
     "allocating",  # none; before the scheduler makes offers
     "allocated",

@@ -41,6 +41,7 @@ from mesos_actor.actors.master_parts.operators import Operators
 from mesos_actor.actors.master_parts.problems.reports import ProgressReports
 from mesos_actor.actors.master_parts.quarantine import Quarantine
 from mesos_actor.actors.master_parts.reconciliation import Reconciling
+from mesos_actor.actors.master_parts.refusals import Refusals
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.sharing.ended_instances import EndedInstances
@@ -104,7 +105,8 @@ class LeaderTerm:
         self.offers = Offers(tables, self.sessions)
         self.reconciling = Reconciling(tables)
         self.quarantine = Quarantine(tables, self.offers)
-        self.tasks = Tasks(tables, self.sessions, self.offers, self.quarantine)
+        self.refusals = Refusals(tables, self.offers)
+        self.tasks = Tasks(tables, self.sessions, self.offers, self.quarantine, self.refusals)
         self.operations = ResourceOperations(tables, self.offers)
         self.launches = Launches(tables, self.sessions, self.offers, self.operations, self.job_keys)
         self.kills = Kills(tables)

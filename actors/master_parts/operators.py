@@ -129,6 +129,8 @@ class Operators(TermPart):
             ctx, framework, Instruction(message.operation_id, sender, message.data, self.cluster.finished_release)
         ):
             self.instructions.setdefault(message.framework_id, {})[message.operation_id] = sender
+            if not is_read(message):
+                self.composition.emit("job_instructed", ctx, message.framework_id)
             return
         else:
             reason = "unavailable"

@@ -10,6 +10,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.quarantine import Quarantine
 from mesos_actor.actors.master_parts.reconciliation import is_end_awaited
+from mesos_actor.actors.master_parts.refusals import Refusals
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
 from mesos_actor.actors.master_parts.state.event_journal import UNFINISHED
@@ -52,11 +53,14 @@ class Tasks(TermPart):
     frameworks.
     """
 
-    def __init__(self, tables: TermTables, sessions: Sessions, offers: Offers, quarantine: Quarantine) -> None:
+    def __init__(
+        self, tables: TermTables, sessions: Sessions, offers: Offers, quarantine: Quarantine, refusals: Refusals
+    ) -> None:
         super().__init__(tables)
         self.sessions = sessions
         self.offers = offers
         self.quarantine = quarantine
+        self.refusals = refusals
         self.valid = tables.valid
 
     @handles(Update, sender=Sender.AGENT)
@@ -165,6 +169,7 @@ class Tasks(TermPart):
         if status.state in UNFINISHED and previous_state not in TERMINAL and task.history[-1] is not previous_change:
             self.journal.task_ended(ctx, agent, task)
             self.quarantine.failed(ctx, framework, task)
+            self.refusals.ended(ctx, agent, task, status)
         elif self.cluster.suspects and status.state is TaskState.FINISHED:
             self.quarantine.succeeded(ctx, task)
 

@@ -37,7 +37,7 @@ from mesos_actor.actors.master_parts.scheduling.fit import Fit, Misfit, fit
 from mesos_actor.actors.master_parts.scheduling.forecast import VALID_US_PER_WORK, Forecaster, Forecasts, QueueStatus
 from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity, Load
 from mesos_actor.actors.master_parts.scheduling.guests import Guest
-from mesos_actor.actors.master_parts.scheduling.host import Claim, Host
+from mesos_actor.actors.master_parts.scheduling.host import IN_USE, Claim, Host
 from mesos_actor.actors.master_parts.scheduling.matching import LOOKUPS_PER_WORK, MatchingHosts
 from mesos_actor.actors.master_parts.scheduling.offers.allocation import Allocation, Refusal
 from mesos_actor.actors.master_parts.scheduling.offers.backoff import OfferBackoff
@@ -65,6 +65,7 @@ __all__ = [
     "ALL_SLOTS",
     "DEFAULT_WEIGHT_MILLI",
     "HOPELESS",
+    "IN_USE",
     "LOOKUPS_PER_WORK",
     "MILLIONTHS",
     "NEVER_US",

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from mesos_actor.actors.master_parts.scheduling.fit import Fit, Misfit, describe_misfit, fit
 from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.gathering import Gatherer
-from mesos_actor.actors.master_parts.scheduling.host import Bundle, Host
+from mesos_actor.actors.master_parts.scheduling.host import IN_USE, Bundle, Host
 from mesos_actor.actors.master_parts.scheduling.offers.allocation import Refusal
 from mesos_actor.actors.master_parts.scheduling.offers.backfill import beside
 from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand
@@ -57,11 +57,14 @@ def _cause_of(result: Fit, request: ResourceRequest, host: Host, job: QueueEntry
     assert result.reason is not None
     text = describe_misfit(result, request, host.spec)
     closed = host.closed_ports(job.preferences.port_owner)
-    if any(first <= result.port <= last for first, last in closed):
+    in_use = host.given_ports.get(IN_USE, ())
+    if any(first <= result.port <= last for first, last in in_use):
+        text = f"port {result.port} is in use there by a program outside the cluster"
+    elif any(first <= result.port <= last for first, last in closed):
         text = (
             f"port {result.port} is kept for another service there: for an instance with a volume, or for its clients"
         )
-    elif closed and result.reason is Misfit.TOO_FEW_PORTS:
+    elif closed != in_use and result.reason is Misfit.TOO_FEW_PORTS:
         text += "; some are kept for other services: for instances with volumes, or for their clients"
     return _Cause(_REASON_OF[result.reason], text)
 

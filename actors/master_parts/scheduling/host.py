@@ -29,6 +29,10 @@ NOTHING = Resources()
 """The empty set of resources."""
 MAX_CLOSED_PORTS = 250
 """The most given ports of one host that a top-level role can keep from the other roles. No quota counts them."""
+IN_USE = "/"
+"""The owner of the given ports that programs outside the cluster have in use (master_parts/refusals.py). No job has
+this name.
+"""
 
 
 class Host:
@@ -88,7 +92,7 @@ class Host:
 
     def closed_ports(self, owner: str) -> ranges.Ranges:
         """Return the ports that a job with this `port_owner` may not have, even while they are free."""
-        closed: ranges.Ranges = ()
+        closed = self.given_ports.get(IN_USE, ())
         for role, ports in self._given_by_role.items():
             if owner.startswith(f"{role}/"):
                 closed = ranges.union(closed, ranges.subtract(ports, self.given_ports.get(owner, ())))

@@ -48,7 +48,7 @@ MAX_UNANSWERED = 2
 """The number of unanswered recovery requests after which the agent registers with its recorded state."""
 
 EXECUTOR_VANISHED = TaskOutcome(
-    TaskState.FAILED, Reason.EXECUTOR_TERMINATED, "The agent was restarted and no record of the executor is left"
+    TaskState.FAILED, Reason.EXIT_STATUS_UNKNOWN, "The agent was restarted and no record of the executor is left"
 )
 """The outcome of a task whose executor is gone after the agent's restart."""
 

@@ -21,13 +21,13 @@ from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
 from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
 from mesos_actor.features.jobs.batch.output_names import DISCARD
 from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.ends import is_killed_on_purpose
 from mesos_actor.features.jobs.lost_hosts import are_too_many, give_up_text
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.containers import STREAMS, FileData
 from mesos_actor.protocol.messages.values import Offer, Status, Task
-from mesos_actor.protocol.ownership import EVICTORS
 
 MAX_FOLLOWED = 64
 """The most instances whose output is polled while they run. With more, each task's output is read after its end."""
@@ -161,7 +161,7 @@ class InstanceScheduler(AttendedEngine):
         super().attempt_ended(instance, status, end)
         if self.feeder is not None:
             self.feeder.stop()
-        if end is AttemptEnd.EVICTED and status.killed_by not in EVICTORS and not self.task_spec.gang:
+        if end is AttemptEnd.EVICTED and is_killed_on_purpose(status) and not self.task_spec.gang:
             return AttemptEnd.FAILED  # whoever kills a command in the foreground means to end it
         return end
 

@@ -6,8 +6,10 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 from mesos_actor.features.commands.results import CommandLocation, CommandResult, CommandState
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd, counts_as_loss, may_have_written
+from mesos_actor.features.jobs import ends
+from mesos_actor.features.jobs.batch.attempts import may_have_written
 from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.ends import AttemptEnd, counts_as_loss, read_end
 from mesos_actor.features.jobs.specs.jobs import TaskSpec
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.ownership import EVICTORS
@@ -111,15 +113,13 @@ def has_started(status: Status) -> bool:
 
 def is_unknown_to_agent(attempt: Attempt, status: Status) -> bool:
     """Whether the launch has not reached its agent, which records a launch before it starts it."""
-    return status.state is TaskState.GONE and status.reason is Reason.RECONCILIATION and attempt.status is None
+    return attempt.status is None and ends.is_unknown_to_agent(status)
 
 
 def never_started(attempt: Attempt, status: Status) -> bool:
     """Whether the end `status` proves that the command has not run, so that another launch is no repetition."""
-    if status.state is TaskState.DROPPED:
-        # A host that lost power may have started the command without recording that.
-        return not attempt.started and status.reason is not Reason.AGENT_RESTARTED
-    return is_unknown_to_agent(attempt, status)
+    has_container = status.state is TaskState.GONE and attempt.status is not None
+    return ends.never_started(status, attempt.started or has_container)
 
 
 def result_of(status: Status, hostname: str) -> CommandResult:
@@ -147,12 +147,10 @@ def result_of(status: Status, hostname: str) -> CommandResult:
 def end_of_command(attempt: Attempt, status: Status) -> AttemptEnd:
     """What an end counts as for `Commands`. Unlike in a batch, each attempt that may have run uses a retry."""
     if attempt.never_started:
-        # Losses are limited, and drops are not. A principal at its limit gets no offers, so that cannot spin.
-        return AttemptEnd.DROPPED if status.reason is Reason.TASK_UNAUTHORIZED else AttemptEnd.LOST
-    if status.state is TaskState.FINISHED:
-        return AttemptEnd.FINISHED
+        # Losses are limited, and drops are not. No offer follows a refusal at once, so that cannot spin.
+        return AttemptEnd.DROPPED if status.is_refused else AttemptEnd.LOST
 
-    is_killed_on_purpose = status.state is TaskState.KILLED and status.killed_by not in EVICTORS
-    if is_killed_on_purpose or status.state is TaskState.ERROR:
+    end = read_end(status)
+    if end is AttemptEnd.INVALID or ends.is_killed_on_purpose(status):
         return AttemptEnd.INVALID  # never retried
-    return AttemptEnd.FAILED
+    return end if end is AttemptEnd.FINISHED else AttemptEnd.FAILED

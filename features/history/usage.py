@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from mesos_actor.actors.agent_parts.launches import TaskOutcome
 from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.actors.wall_clock import WallClock
-from mesos_actor.features.jobs.batch.attempts import REQUEUE_LABEL, is_unfinished
+from mesos_actor.features.jobs.batch.attempts import REQUEUE_LABEL
 from mesos_actor.features.jobs.batch.checkpoints import SOURCE_LABEL
+from mesos_actor.features.jobs.ends import is_unfinished
 from mesos_actor.features.jobs.specs.placeholders import ITEM
 from mesos_actor.protocol.environment import GANG_SIZE
 from mesos_actor.protocol.messages.history import DAY_US, REQUEUED, LaunchOrigin, TaskHistory, UsageHistory

@@ -14,11 +14,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord, counts_as_loss
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.batch.records import Instance
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.ends import AttemptEnd, counts_as_loss
 from mesos_actor.features.jobs.specs.fields import parse_indexes
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
 from mesos_actor.features.slurm.allocation import NODES, REQUEST, TIME_LIMIT

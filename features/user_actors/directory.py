@@ -15,6 +15,7 @@ import msgspec
 
 from mesos_actor._version import __version__
 from mesos_actor.actors.constraints import parse_constraint
+from mesos_actor.features.jobs.ends import OWN_ENDS, AttemptEnd
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.frames import TENURE_S, ActorInfo, LaneAddress, Location, Spec, encode
 from mesos_actor.features.user_actors.state import record_bytes
@@ -24,7 +25,6 @@ from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.rules import command_error
 from mesos_actor.protocol.validation.secrets import secrets_error
 from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB
@@ -424,7 +424,7 @@ class Directory:
         self._put(_COMMIT + entry.name, b"%d" % report.commit)
         return ""
 
-    def on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool, now_s: float) -> None:
+    def on_ended(self, task_id: str, end: AttemptEnd, reason: str, is_confirmed: bool, now_s: float) -> None:
         """Apply the actor's supervision to the end of its incarnation. `is_confirmed`: its agent has seen the end."""
         entry = self.launched.pop(task_id)
         self.away.pop(task_id, None)
@@ -432,7 +432,7 @@ class Directory:
         entry.is_unconfirmed = not is_confirmed
         entry.agent_id = entry.hostname = entry.executor_id = entry.escalation = ""
         self.waits_for.pop(entry.name, None)
-        if self._addresses.pop(entry.name, None) is None and state is TaskState.FAILED:
+        if self._addresses.pop(entry.name, None) is None and end is AttemptEnd.FAILED:
             reason += image_hint(entry.spec.image)
         self._put(_COMMIT + entry.name, None)
         if is_confirmed:
@@ -441,21 +441,21 @@ class Directory:
             entry.fate = ""
         elif not entry.fate:
             entry.reason = reason[-MAX_REASON_CHARS:]
-            self._supervise(entry, state, now_s)
+            self._supervise(entry, end, now_s)
         self._settle(entry)
         self._stop(frames.Stop("", owner=task_id), f"its parent {entry.name} has ended")
 
-    def _supervise(self, entry: Entry, state: TaskState, now_s: float) -> None:
+    def _supervise(self, entry: Entry, end: AttemptEnd, now_s: float) -> None:
         spec = entry.spec
         members = self._members(entry.spec.group) or [entry]
-        if state is TaskState.DROPPED:
+        if end is AttemptEnd.DROPPED:
             return  # it never started
-        if spec.restart == "temporary" or (spec.restart == "transient" and state is TaskState.FINISHED):
-            entry.fate = "stopped" if state is TaskState.FINISHED else "failed"
+        if spec.restart == "temporary" or (spec.restart == "transient" and end is AttemptEnd.FINISHED):
+            entry.fate = "stopped" if end is AttemptEnd.FINISHED else "failed"
             return
-        if state is TaskState.KILLED:
+        if end in (AttemptEnd.EVICTED, AttemptEnd.CUT_OFF):
             return  # a drain, a preemption or an operator moves it
-        if state in (TaskState.FAILED, TaskState.ERROR, TaskState.FINISHED):  # a lost host is not the actor's fault
+        if end in OWN_ENDS:  # a lost host is not the actor's fault
             entry.failures_s = [at_s for at_s in [*entry.failures_s, now_s] if at_s > now_s - spec.period_s]
             count = sum(at_s > now_s - spec.period_s for member in members for at_s in member.failures_s)
             if count > spec.max_restarts:

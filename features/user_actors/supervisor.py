@@ -14,7 +14,7 @@ import msgspec
 from mesos_actor._version import __version__
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import first_unmet, parse_constraint, with_constraints
-from mesos_actor.features.jobs.service.instances import is_over
+from mesos_actor.features.jobs.ends import AttemptEnd, is_over, read_end
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.directory import Directory, Entry
 from mesos_actor.features.user_actors.frames import Assignment, Name, encode
@@ -162,7 +162,9 @@ class ActorSupervisor(BuiltInFramework):
             self._note_absence(entry, reason, status.patience_ms)
         elif is_over(status):
             is_confirmed = status.source is not Source.MASTER and is_terminal(status.state)
-            self._on_ended(status.task_id, status.state, reason, is_confirmed)
+            # Nothing of a dropped incarnation counts, since it needs the supervisor's grant to begin.
+            end = AttemptEnd.DROPPED if status.state is TaskState.DROPPED else read_end(status)
+            self._on_ended(status.task_id, end, reason, is_confirmed)
         elif self.directory.away.pop(status.task_id, None) is not None:
             self.directory.waits_for.pop(entry.name, None)
             self.set_timer("act", 0)
@@ -176,14 +178,14 @@ class ActorSupervisor(BuiltInFramework):
 
     def _give_up(self, task_id: str) -> None:
         """End an incarnation that is away."""
-        self._on_ended(task_id, TaskState.UNREACHABLE, self.directory.away[task_id], is_confirmed=False)
+        self._on_ended(task_id, AttemptEnd.HOST_LOST, self.directory.away[task_id], is_confirmed=False)
 
     def _waiting(self) -> list[Entry]:
         """The actors for which capacity is sought."""
         return [*self.directory.replaceable(self.now_s), *self.directory.startable(self.now_s)]
 
-    def _on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool) -> None:
-        self.directory.on_ended(task_id, state, reason, is_confirmed, self.now_s)
+    def _on_ended(self, task_id: str, end: AttemptEnd, reason: str, is_confirmed: bool) -> None:
+        self.directory.on_ended(task_id, end, reason, is_confirmed, self.now_s)
         self._killed_s.pop(task_id, None)
         self._declared = None
         self.set_timer("act", 0)

@@ -24,6 +24,8 @@ class Call(msgspec.Struct, eq=False):
     #: Whether the current attempt was reported as RUNNING.
     begun: bool = False
     starts: int = 0
+    #: How many of the starts were refused. Those do not count towards the limit.
+    refusals: int = 0
     lost: int = 0
     #: How many of the losses were kills by a forced drain.
     evictions: int = 0
@@ -94,13 +96,6 @@ class Submitter(Protocol):
 
     def tell(self, text: str) -> None:
         """Show a one-line message to the user."""
-
-
-def never_arrived(call: Call, status: Status) -> bool:
-    """Whether the call never reached a worker. If the agent does not know a task that never reported, the launch was
-    lost with a master. For a task that the master knows, the status includes the executor id."""
-    unknown = status.state is TaskState.GONE and status.reason is Reason.RECONCILIATION and not status.executor_id
-    return (status.state is TaskState.DROPPED and not is_forgotten(status)) or (unknown and not call.begun)
 
 
 def is_forgotten(status: Status) -> bool:

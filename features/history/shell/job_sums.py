@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from mesos_actor.actors.task_history import EVICTIONS
-from mesos_actor.features.jobs.batch.attempts import REQUEUE_STATUS
+from mesos_actor.features.jobs.ends import REQUEUE_STATUS
 from mesos_actor.features.jobs.report.sums import LIMIT_CAUSES, MAX_USES
 from mesos_actor.protocol.messages.history import REQUEUED
 from mesos_actor.protocol.messages.values.commands import OOM_NOTE

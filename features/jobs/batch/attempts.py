@@ -6,13 +6,15 @@ peer does, with any status.
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
 
+from mesos_actor.features.jobs.ends import AttemptEnd as AttemptEnd
+from mesos_actor.features.jobs.ends import counts_as_loss as counts_as_loss
+from mesos_actor.features.jobs.ends import read_end
 from mesos_actor.features.jobs.lost_hosts import (
     FORGIVE_US,
     MAX_CUT_OFFS,
@@ -20,27 +22,19 @@ from mesos_actor.features.jobs.lost_hosts import (
     after_running,
     are_too_many,
     give_up_text,
-    is_host_lost,
     with_host,
 )
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.ownership import DRAIN, EVICTORS
 from mesos_actor.protocol.task_state import Notice, Reason, TaskState
 
 if TYPE_CHECKING:  # reading records needs no specs
     from mesos_actor.features.jobs.specs.jobs import TaskSpec
 
-LOST = frozenset(
-    {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}
-)
-"""The task states that count as a loss, and not as the task's own failure."""
 REFUSED = "error: "
 """The prefix of the description of a task that has ended as ERROR."""
 MAX_REFUSAL_CHARS = 200
 """The most characters that an instance's record keeps of the reason for a refused launch."""
-REQUEUE_STATUS = 75
-"""EX_TEMPFAIL: the exit status with which a program asks to run again."""
 REQUEUE_LABEL = "mesos-actor/may-requeue"
 """The label that a task has while its instance has requeues left."""
 MAX_LOSSES = 50
@@ -56,30 +50,6 @@ _NEVER_RAN = frozenset(
         Reason.TASK_KILLED_DURING_LAUNCH,
     }
 )
-
-
-class AttemptEnd(enum.StrEnum):
-    """The ways in which an attempt of a batch's instance can end. Among the ranks of a gang, an earlier member of this
-    enum explains the later ones.
-    """
-
-    INVALID = "invalid"
-    EVICTED = "evicted"
-    """The attempt was stopped by a preemption, a drain, an operator or the orderly stop of its host."""
-    CUT_OFF = "cut-off"
-    """The attempt's host has reached the `lifetime` of its pool, of which the attempt has had only a part."""
-    HOST_LOST = "host-lost"
-    LOST = "lost"
-    DROPPED = "dropped"
-    """The attempt never ran, for a transient reason: its queue was dropped, its offer or its host's lease was over, or
-    its port or its user's share was taken.
-    """
-    UNFINISHED = "unfinished"
-    """The attempt reached its time limit, or exited with REQUEUE_STATUS."""
-    FAILED = "failed"
-    WITH_GANG = "with-gang"
-    """The scheduler killed this rank. If no other rank explains that, the gang did not start in time."""
-    FINISHED = "finished"
 
 
 class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
@@ -115,39 +85,17 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     """The time since which this attempt has run without forgiving a lost host. Set only while there are lost hosts."""
 
 
-def is_unfinished(reason: str, exit_status: int | None) -> bool:
-    """Whether a task has reached its time limit, or has asked to run again."""
-    return reason == Reason.MAX_COMPLETION_TIME_REACHED or exit_status == REQUEUE_STATUS
-
-
-def counts_as_loss(status: Status) -> bool:
-    """Whether a task has ended or is unreachable, with no evidence that it was at fault."""
-    return status.state in LOST or status.reason is Reason.EXIT_STATUS_UNKNOWN
-
-
 def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> AttemptEnd:
-    """Classify a status that is terminal or lost."""
-    state = status.state
-    if state is TaskState.FINISHED:
-        return AttemptEnd.FINISHED
-    if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or status.taken_port):
+    """Return what a task's end counts as in a batch, where queues and gangs add to `read_end`."""
+    end = read_end(status)
+    if status.state is TaskState.DROPPED and was_queued:
         return AttemptEnd.DROPPED
     # A gang is refused as a whole for an invalid offer. But other ranks may have run while one host was out of touch.
-    if status.notice is Notice.LAUNCH_EXPIRED and (status.reason is Reason.INVALID_OFFERS or not spec.gang):
-        return AttemptEnd.DROPPED
-    if state in LOST and status.killed_by == DRAIN:  # the loss was announced
-        return AttemptEnd.EVICTED
-    if is_host_lost(status):
-        return AttemptEnd.HOST_LOST
-    if state in LOST:
+    if spec.gang and status.notice is Notice.LAUNCH_EXPIRED and status.reason is not Reason.INVALID_OFFERS:
         return AttemptEnd.LOST
-    if status.reason is Reason.AGENT_LIFETIME_REACHED:
-        return AttemptEnd.CUT_OFF
-    if state is TaskState.KILLED and (status.killed_by in EVICTORS or not status.is_killed_as_unhealthy):
-        return AttemptEnd.WITH_GANG if spec.gang and not status.killed_by else AttemptEnd.EVICTED
-    if is_unfinished(status.reason, status.exit_status):
-        return AttemptEnd.UNFINISHED
-    return AttemptEnd.INVALID if state is TaskState.ERROR else AttemptEnd.FAILED
+    if spec.gang and end is AttemptEnd.EVICTED and not status.killed_by:
+        return AttemptEnd.WITH_GANG
+    return end
 
 
 def end_of_gang(ends: Iterable[AttemptEnd]) -> AttemptEnd:

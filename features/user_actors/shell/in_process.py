@@ -7,6 +7,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from mesos_actor.features.jobs.ends import read_end
 from mesos_actor.features.user_actors.api import Actor
 from mesos_actor.features.user_actors.client import Client, OnAnswer
 from mesos_actor.features.user_actors.cluster import ClassTable, Packed
@@ -17,8 +18,10 @@ from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.worker import Worker
 from mesos_actor.features.workers.shell.store import MemoryStore
 from mesos_actor.protocol.errors import InvalidInput, LocalError, Unavailable
+from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.task_state import Source, TaskState
 from mesos_actor.runtime.logs import Log
 
 HERE = "in-process"
@@ -158,7 +161,8 @@ class _Node(ThreadPlatform):
             self.loop.call_soon(self._supervise)
 
     def on_ended(self, task_id: str, state: TaskState, reason: str) -> None:
-        self._directory.on_ended(task_id, state, reason, is_confirmed=True, now_s=self.now_s)
+        end = read_end(Status(TaskId(task_id), state, Source.EXECUTOR))
+        self._directory.on_ended(task_id, end, reason, is_confirmed=True, now_s=self.now_s)
         self.loop.call_soon(self._supervise)
 
     def _supervise(self) -> None:

@@ -9,6 +9,16 @@ from mesos_actor.protocol.ownership import PREEMPTION, SHUTDOWN
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, Notice, Reason, Source, TaskState
 
+_REFUSALS = frozenset(
+    {
+        Reason.AGENT_FULL,
+        Reason.CONTAINER_LAUNCH_FAILED,
+        Reason.STORAGE_FULL,
+        Reason.TASK_INVALID,
+        Reason.TASK_UNAUTHORIZED,
+    }
+)
+
 
 class Statistics(Value, frozen=True):
     """A container's total resource usage, as counted by the kernel. (Mesos: ResourceStatistics)"""
@@ -112,6 +122,12 @@ class Status(Value, frozen=True):
     def is_preempted(self) -> bool:
         """Whether the task was killed to free up capacity for another. (Mesos: REASON_CONTAINER_PREEMPTED)"""
         return self.killed_by == PREEMPTION
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the task never started because its host, or a limit of its owner, cannot take it for now."""
+        is_refusal = self.reason in _REFUSALS or bool(self.taken_port)
+        return self.state is TaskState.DROPPED and is_refusal and self.notice is not Notice.LAUNCH_EXPIRED
 
     @property
     def is_killed_as_unhealthy(self) -> bool:

@@ -6,11 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor import Command
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.features.user_actors.directory import Directory
 from mesos_actor.features.user_actors.frames import Delegate, Done, Spawn, Spec, Stop
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB
 
 SPEC = Spec(class_name="A", arguments=b"", resources=Resources.of(cpus=1))
@@ -36,7 +36,7 @@ def test_a_slow_build_that_fails_is_not_repeated_forever() -> None:
         for now_s in range(start_s, start_s + 100, 5):
             directory.on_building("worker", "downloading", now_s)
         assert directory.locate("a")[0].info.reason == "downloading"
-        directory.on_ended(entry.task_id, TaskState.FAILED, "no such package", True, start_s + 100)
+        directory.on_ended(entry.task_id, AttemptEnd.FAILED, "no such package", True, start_s + 100)
     assert entry.fate == "failed"
 
 

@@ -112,8 +112,8 @@ BLIND = (
         "quick-reboot-counts-as-failure",
         "jobs",
         "A host's quick reboot is charged to its tasks as their own failure, and fails a batch without retries.",
-        "features.jobs.batch.attempts",
-        old="if is_host_lost(status):",
+        "features.jobs.ends",
+        old="if state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN:",
         new="if state is TaskState.UNREACHABLE:",
     ),
     Bug(

@@ -13,7 +13,8 @@ from mesos_actor.apps import cli
 from mesos_actor.apps.cli.app import command_tree
 from mesos_actor.apps.daemon import agent_assembly, master_assembly, schedulers, startup  # noqa: F401
 from mesos_actor.features.gateway.shell.port_sharing import shared_port  # noqa: F401
-from mesos_actor.isolation import linux, zygote  # noqa: F401
+from mesos_actor.isolation import linux  # noqa: F401
+from mesos_actor.runtime.system import zygote
 from mesos_actor.simulation.pytest_plugin.forking import ForkRequest
 from mesos_actor.transport.codec import build_frame_decoder
 

@@ -8,9 +8,10 @@ A feature is pure, like `actors/`, except for its `shell/`. It may import the fe
     curves        samples of a task's memory and CPU over time
     results       copies of results and workdirs on the masters, so that these files outlive their host
     pools         hosts that are rented from a provider when work waits, and returned when they are idle
+    teams         the file of teams, and the client that changes them
+    job_client    submits jobs, waits for them and fetches their results, for the command line and for Python
     page          the web page
     mesos_api     Apache Mesos' HTTP APIs and native drivers
-    job_client    submits jobs, waits for them and fetches their results, for the command line and for Python
     workers       Python processes for a program: their environment, the program's code and state, and large values
     calls         `ClusterExecutor`: Python functions
     user_actors   `Actor`: users' own actors

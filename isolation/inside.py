@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 if TYPE_CHECKING:
     from pathlib import Path  # the supervisor of each exec session imports this module

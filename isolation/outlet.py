@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNET, setns
+from mesos_actor.runtime.system.syscalls import CLONE_NEWNET, setns
 
 Connect = Callable[[tuple[str, int], float | None], socket.socket]
 """A function that opens a connection, given a host and port and a timeout in seconds, as `socket.create_connection`

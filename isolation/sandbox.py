@@ -33,7 +33,6 @@ from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
 from mesos_actor.isolation.output.sizes import printed_bytes
 from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.retention.collector import Collector, ShrinkCache
 from mesos_actor.protocol.direct_output import MAX_NOTE_BYTES, parse_note
 from mesos_actor.protocol.errors import InvalidInput
@@ -62,7 +61,8 @@ from mesos_actor.protocol.messages.values import DirectoryEntry
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.shared_reads import read_whole_files, with_others
-from mesos_actor.runtime.removal_text import removal_error
+from mesos_actor.runtime.clients.removal_text import removal_error
+from mesos_actor.runtime.system.threads import Threads
 
 _PAGES = DirectoryPages()
 

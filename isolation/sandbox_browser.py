@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.sandbox import ReadError, list_directory, read_piece
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, Principal
@@ -15,6 +14,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import InspectPath, PathContents
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.system.threads import Threads
 
 MAX_ENTRIES = 10_000
 """Limit on the entries listed of one directory."""

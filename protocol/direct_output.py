@@ -2,7 +2,8 @@
 `--stdout` or `sbatch`.
 
 Whoever redirects the stream leaves a note in the sandbox (isolation/launcher/output_note.py). The agent adds the note
-to each read of the stream, and so the masters save it too. Only a client opens the file (runtime/direct_output.py).
+to each read of the stream, and so the masters save it too. Only a client opens the file
+(runtime/clients/direct_output.py).
 """
 
 from __future__ import annotations

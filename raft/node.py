@@ -65,9 +65,9 @@ from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.raft.open_directory import Start, names_at_start, open_directory
 from mesos_actor.raft.operator_requests import NOBODY
 from mesos_actor.raft.progress import MasterConditions
-from mesos_actor.raft.registry_records import Applied
 from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.rules.command_rules import entry_error
+from mesos_actor.raft.rules.registry_records import Applied
 from mesos_actor.raft.slow_disks import SlowDisks
 from mesos_actor.raft.snapshot import SnapshotStore
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of

@@ -34,8 +34,8 @@ from mesos_actor.protocol.messages.registry import (
     read_key,
 )
 from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.raft import registry_state as registry
-from mesos_actor.raft.registry_records import (
+from mesos_actor.raft.rules import registry_state as registry
+from mesos_actor.raft.rules.registry_records import (
     MAX_AGENTS,
     MAX_FRAMEWORKS,
     Applied,

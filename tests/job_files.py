@@ -7,7 +7,7 @@ import tomllib
 from typing import Any
 from unittest.mock import patch
 
-from mesos_actor.features.job_client.shell import configuration, env_files
+from mesos_actor.features.job_client.shell.admitting import configuration, env_files
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import batch_spec

@@ -18,8 +18,8 @@ from mesos_actor.protocol.messages.history import HistoryRows
 from mesos_actor.protocol.space import fit_error
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.registry_client import read_registry
 from mesos_actor.runtime.connection import Connection
-from mesos_actor.runtime.registry_client import read_registry
 
 TIMEOUT_S = 60.0
 """The timeout of the backup's requests to the master."""

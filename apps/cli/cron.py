@@ -11,7 +11,7 @@ from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileR
 from mesos_actor.apps.cli.output import Column, Row, fail, note, print_applied, print_rows
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.features.job_client.shell import jobs
-from mesos_actor.features.jobs.shell.names import find_live_job
+from mesos_actor.features.job_client.shell.finding.names import find_live_job
 from mesos_actor.features.jobs.summary import RESTORE_ADVICE
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput
@@ -64,8 +64,8 @@ def apply(
       name = "build"
       command = ["python3", "/srv/report.py"]
     """
-    from mesos_actor.features.job_client.shell.cron_jobs import apply_cron_job
-    from mesos_actor.features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.job_client.shell.submitting.cron_jobs import apply_cron_job
+    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 
     print_applied(apply_cron_job(cluster, JobFile(file), role))
 

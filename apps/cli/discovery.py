@@ -15,7 +15,7 @@ from mesos_actor.actors.endpoint_list import Endpoint
 from mesos_actor.apps.cli.options import CLUSTER, AsJson, number_option, seconds, whole
 from mesos_actor.apps.cli.output import Column, Row, note, print_rows
 from mesos_actor.features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
-from mesos_actor.features.jobs.shell.names import find_job
+from mesos_actor.features.job_client.shell.finding.names import find_job
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 

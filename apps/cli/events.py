@@ -19,7 +19,7 @@ from mesos_actor.apps.cli.options import CLUSTER, OnlyJob, choice
 from mesos_actor.apps.cli.output import Row, note, printable
 from mesos_actor.apps.terminal.style import PLAIN, Style, colour_of
 from mesos_actor.apps.terminal.table import INDENT
-from mesos_actor.features.jobs.shell.names import job_id
+from mesos_actor.features.job_client.shell.finding.names import job_id
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.suggestions import command

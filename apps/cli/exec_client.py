@@ -28,10 +28,10 @@ from mesos_actor.features.commands.shell.exec_session import (
     write_output,
 )
 from mesos_actor.features.commands.shell.ssh.config import SUFFIX, config_text
-from mesos_actor.features.jobs.shell.job_requests import signal_number
-from mesos_actor.features.jobs.shell.lookup import label
-from mesos_actor.features.jobs.shell.names import find_job, find_task, resolve, restore_case
-from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks, tasks_of
+from mesos_actor.features.job_client.shell.finding.lookup import label
+from mesos_actor.features.job_client.shell.finding.names import find_job, find_task, resolve, restore_case
+from mesos_actor.features.job_client.shell.finding.tasks import JobTarget, chosen_tasks, tasks_of
+from mesos_actor.features.job_client.shell.job_requests import signal_number
 from mesos_actor.features.jobs.summary import count_waiting, has_ended, instance_of, state_of
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from mesos_actor.protocol.ids import is_sidecar
@@ -43,8 +43,8 @@ from mesos_actor.protocol.messages.exec_sessions import (
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.runtime.agent_client import agent_of, send_signal
 from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.clients.agent_client import agent_of, send_signal
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.loop_signals import loop_signals
 

@@ -11,10 +11,10 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from mesos_actor.features.job_client.shell.copying import read_pieces
-from mesos_actor.features.jobs.shell.names import find_task
-from mesos_actor.runtime.agent_client import SandboxClient
+from mesos_actor.features.job_client.shell.finding.names import find_task
+from mesos_actor.features.job_client.shell.outputs.copying import read_pieces
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.agent_client import SandboxClient
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.escaping import Escaper
 

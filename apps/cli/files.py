@@ -22,11 +22,11 @@ from mesos_actor.apps.cli.options import (
 )
 from mesos_actor.apps.cli.output import Column, age, print_rows, size
 from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.features.job_client.shell.results import copy_from_job
-from mesos_actor.features.jobs.shell.names import resolve
+from mesos_actor.features.job_client.shell.finding.names import resolve
+from mesos_actor.features.job_client.shell.outputs.results import copy_from_job
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
-from mesos_actor.runtime.agent_client import SandboxClient, check_path
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.agent_client import SandboxClient, check_path
 from mesos_actor.runtime.connection import Connection
 
 COLUMNS = (

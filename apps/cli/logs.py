@@ -12,13 +12,13 @@ from typer import BadParameter, Option
 from mesos_actor.apps.cli.file_transfer import Filter, output_filter
 from mesos_actor.apps.cli.options import CLUSTER, FailoverTimeout, JobOrTask, OfJob, Raw, whole
 from mesos_actor.apps.cli.output import note
-from mesos_actor.features.job_client.shell.logs import LogReader
-from mesos_actor.features.jobs.shell.lookup import attempts_of, label, latest_run
-from mesos_actor.features.jobs.shell.names import resolve
-from mesos_actor.features.jobs.shell.tasks import JobTarget
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, label, latest_run
+from mesos_actor.features.job_client.shell.finding.names import resolve
+from mesos_actor.features.job_client.shell.finding.tasks import JobTarget
+from mesos_actor.features.job_client.shell.outputs.logs import LogReader
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
-from mesos_actor.runtime.agent_client import check_path
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.agent_client import check_path
 from mesos_actor.runtime.connection import Connection
 
 

@@ -14,7 +14,7 @@ from mesos_actor.apps.cli.output import Column, Row, note, print_applied, print_
 from mesos_actor.apps.terminal.cells import Quantity
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.features.job_client.shell import jobs
-from mesos_actor.features.job_client.shell.rollouts import (
+from mesos_actor.features.job_client.shell.submitting.rollouts import (
     WantedVersion,
     instruct_service,
     live_services,
@@ -84,8 +84,8 @@ def apply(
       cpus = 0.5
       ports = 1
     """
-    from mesos_actor.features.job_client.shell.job_file import JobFile
-    from mesos_actor.features.job_client.shell.services import apply_services
+    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+    from mesos_actor.features.job_client.shell.submitting.services import apply_services
 
     for applied in apply_services(cluster, JobFile(file), role, wait=wait, dry_run=dry_run):
         print_applied(applied)

@@ -13,9 +13,9 @@ from mesos_actor.apps.cli.views.columns import AGENTS, FRAMEWORKS, OFFERS, TASKS
 from mesos_actor.apps.terminal.listing import Sort, listing, watchable
 from mesos_actor.apps.terminal.style import Style
 from mesos_actor.apps.terminal.table import View, sort_keys
-from mesos_actor.features.jobs.shell.lookup import attempts_of, describe_horizon, read_forgotten
-from mesos_actor.features.jobs.shell.names import agents_named, find_job, job_id, resolve
-from mesos_actor.features.jobs.shell.tasks import JobTarget, tasks_of, without_rerun
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, describe_horizon, read_forgotten
+from mesos_actor.features.job_client.shell.finding.names import agents_named, find_job, job_id, resolve
+from mesos_actor.features.job_client.shell.finding.tasks import JobTarget, tasks_of, without_rerun
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, has_ended, kind_of, state_of
 from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.task_state import JOB_STATES, TaskState, is_terminal
@@ -92,7 +92,7 @@ def jobs(
     Example: mesos-actor jobs --mine --state failed --since 12h
     """
     from mesos_actor.apps.cli.views.job_view import JOBS, with_history
-    from mesos_actor.features.jobs.shell.listing import JobSelection, list_jobs
+    from mesos_actor.features.job_client.shell.finding.listing import JobSelection, list_jobs
 
     if mine and owner:
         raise BadParameter("--mine and --owner both choose the owner; leave one out")
@@ -171,7 +171,7 @@ def show(
 
 
 def _print_definition(cluster: Connection, job: JobRow) -> None:
-    from mesos_actor.features.job_client.shell.definitions import read_definition
+    from mesos_actor.features.job_client.shell.submitting.definitions import read_definition
 
     content = read_definition(cluster, job)
     if not sys.stdout.isatty():
@@ -338,7 +338,7 @@ def _report_of_failures(cluster: Connection, job: JobRow) -> JobReport | None:
     if is_untroubled and kind_of(job) != "service" and AGAIN_LABEL not in job["labels"]:
         return None
 
-    from mesos_actor.features.jobs.shell.report import read_report
+    from mesos_actor.features.job_client.shell.finding.report import read_report
 
     report = cluster.call(lambda client: read_report(client, job))
     return report if report.state == "failed" or any(group.state == "failed" for group in report.failures) else None

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from mesos_actor.apps.cli.output import Column, fail, print_rows
-from mesos_actor.features.job_client.shell.applying import read_source
-from mesos_actor.features.job_client.shell.file_kinds import FileKind, kind_of_file
-from mesos_actor.features.job_client.shell.local_files import checked_batch
-from mesos_actor.features.job_client.shell.service_file import read_services
+from mesos_actor.features.job_client.file_kinds import FileKind, kind_of_file
+from mesos_actor.features.job_client.shell.sending.local_files import checked_batch
+from mesos_actor.features.job_client.shell.submitting.applying import read_source
+from mesos_actor.features.job_client.shell.submitting.service_file import read_services
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.suggestions import command

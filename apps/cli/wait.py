@@ -17,9 +17,9 @@ from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import CLUSTER, AsJson, FailoverTimeout, seconds
 from mesos_actor.apps.cli.output import fail, note, printable
 from mesos_actor.apps.cli.views.columns import ends_in, progress_of
+from mesos_actor.features.job_client.shell.finding.lookup import read_interruptions
+from mesos_actor.features.job_client.shell.finding.names import find_job
 from mesos_actor.features.job_client.shell.waiting import FirstLook, JobEnd, first_look, wait_for_jobs
-from mesos_actor.features.jobs.shell.lookup import read_interruptions
-from mesos_actor.features.jobs.shell.names import find_job
 from mesos_actor.features.jobs.summary import kind_of, state_of
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.errors import MesosActorError
@@ -109,7 +109,7 @@ def _outcome_of(job: JobRow) -> str:
 def _report_of_failure(cluster: Connection, job: JobRow) -> JobReport | None:
     if state_of(job) != "failed":
         return None
-    from mesos_actor.features.jobs.shell.report import read_report
+    from mesos_actor.features.job_client.shell.finding.report import read_report
 
     try:
         return cluster.call(partial(read_report, job=job))

@@ -12,11 +12,11 @@ from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import CLUSTER, OfJob, number_option, seconds_option
 from mesos_actor.apps.cli.output import fail, note, printable
 from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
+from mesos_actor.features.job_client.shell.finding.lookup import label
+from mesos_actor.features.job_client.shell.finding.names import find_task, resolve
+from mesos_actor.features.job_client.shell.finding.tasks import JobTarget, chosen_tasks
+from mesos_actor.features.job_client.shell.job_requests import move_to_top
 from mesos_actor.features.job_client.shell.jobs import instruct, read
-from mesos_actor.features.jobs.shell.job_requests import move_to_top
-from mesos_actor.features.jobs.shell.lookup import label
-from mesos_actor.features.jobs.shell.names import find_task, resolve
-from mesos_actor.features.jobs.shell.tasks import JobTarget, chosen_tasks
 from mesos_actor.features.jobs.summary import (
     RESTORE_ADVICE,
     has_ended,
@@ -209,7 +209,7 @@ def requeue(
 
 def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
     """Raise InvalidInput if the operator does not allow this limit for all groups of the batch."""
-    from mesos_actor.features.jobs.shell.time_limits import ask_time_limit
+    from mesos_actor.features.job_client.shell.admitting.time_limits import ask_time_limit
     from mesos_actor.features.jobs.specs.jobs import batch_spec
 
     limit_ms = duration_ms(text, "time_limit")

@@ -26,9 +26,9 @@ from mesos_actor.apps.daemon.stopping import end_tasks, has_exited
 from mesos_actor.isolation.allotment import SLURM_JOB
 from mesos_actor.isolation.inside import remove_tree
 from mesos_actor.isolation.pipeline.paths import sandboxes_of
-from mesos_actor.isolation.zygote import show_as
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.runtime.standard_streams import say
+from mesos_actor.runtime.system.zygote import show_as
 from mesos_actor.runtime.work_directory import STORE_FILE
 from mesos_actor.transport.codec import build_frame_decoder
 

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.containerizer import Containerizer
 from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.environment import AGENT_KEY_FILE, RELAYS
 from mesos_actor.protocol.errors import InvalidInput, SecurityError
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
@@ -22,6 +21,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.runtime.logs import Log
+from mesos_actor.runtime.system.threads import Threads
 from mesos_actor.transport.security import Keys, executor_keys, read_or_create_secret
 from mesos_actor.transport.zmq import ZmqTransport
 

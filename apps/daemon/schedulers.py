@@ -19,11 +19,11 @@ from mesos_actor.features.job_extensions import load_schedulers
 from mesos_actor.features.jobs.hosting.runner import SchedulerRunner
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.shell.port import ProcessConfig
-from mesos_actor.isolation import zygote
 from mesos_actor.runtime.logs import Log, make_log
 from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.session import dialling
 from mesos_actor.runtime.supervisor import Supervisor
+from mesos_actor.runtime.system import zygote
 from mesos_actor.transport.security import Keys
 
 OTHER_KINDS = load_schedulers()

@@ -34,7 +34,7 @@ from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.raft.files import Files
 from mesos_actor.raft.log import Entry, Journal, read_identity
 from mesos_actor.raft.offline import read_replica
-from mesos_actor.raft.registry_records import Applied
+from mesos_actor.raft.rules.registry_records import Applied
 from mesos_actor.raft.segment import segment_name, segment_sequences
 from mesos_actor.raft.snapshot import Snapshot, decode_snapshot, encode_snapshot, snapshot_name
 from mesos_actor.raft.state_machine import (

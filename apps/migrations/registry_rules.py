@@ -23,7 +23,7 @@ from mesos_actor.protocol.messages.registry import (
     SecretFilesRecord,
 )
 from mesos_actor.protocol.ownership import JOB_PRINCIPAL
-from mesos_actor.raft.registry_records import Applied
+from mesos_actor.raft.rules.registry_records import Applied
 from mesos_actor.raft.state_machine import (
     FORMAT_VERSION,
     PROPOSAL,

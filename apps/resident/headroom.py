@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from mesos_actor.isolation.memory_use import read_cgroup_memory
+from mesos_actor.runtime.system.memory_use import read_cgroup_memory
 
 
 class Headroom(NamedTuple):

@@ -49,14 +49,10 @@ def _import_late_modules() -> None:
     import hashlib  # noqa: F401
 
     from mesos_actor.apps.cli.views import job_view, queue_view, why_view  # noqa: F401
-    from mesos_actor.features.job_client.shell import (
-        absolute_paths,  # noqa: F401
-        kept_files,  # noqa: F401
-        own_variables,  # noqa: F401
-        sent_files,  # noqa: F401
-        workdirs,  # noqa: F401
-    )
-    from mesos_actor.features.jobs.shell import report  # noqa: F401
+    from mesos_actor.features.job_client.shell.admitting import absolute_paths, own_variables  # noqa: F401
+    from mesos_actor.features.job_client.shell.finding import report  # noqa: F401
+    from mesos_actor.features.job_client.shell.outputs import kept_files  # noqa: F401
+    from mesos_actor.features.job_client.shell.sending import sent_files, workdirs  # noqa: F401
     from mesos_actor.features.results.shell import sending  # noqa: F401
     from mesos_actor.runtime import client, credentials, progress  # noqa: F401
     from mesos_actor.runtime.channels import blocking, looped  # noqa: F401

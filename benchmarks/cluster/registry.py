@@ -55,13 +55,13 @@ from mesos_actor.raft.pysyncobj_core import Timing
 from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, decode_proposal, encode_proposal
 from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.clients.registry_client import change_masters
 from mesos_actor.runtime.config_values import name_of
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.runtime.local_processes import free_ports
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
-from mesos_actor.runtime.registry_client import change_masters
 from mesos_actor.runtime.work_directory import REGISTRY_DIRECTORY
 from mesos_actor.testing import LocalCluster
 from mesos_actor.transport.security import create_cluster_key, load_keys

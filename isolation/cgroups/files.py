@@ -35,7 +35,7 @@ from cgroupspy.interfaces import (
 from cgroupspy.nodes import Node
 
 from mesos_actor.isolation.launcher.cgroup_members import write_file
-from mesos_actor.isolation.memory_use import CgroupMemory, read_cgroup_memory
+from mesos_actor.runtime.system.memory_use import CgroupMemory, read_cgroup_memory
 
 _READ_BYTES = 65_536
 _BYTES_READ = re.compile(rb" rbytes=(\d+)")

@@ -6,10 +6,15 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.cgroups.cgroup import Cgroup
 from mesos_actor.isolation.cgroups.files import CgroupTotals, read_file, usage_of
-from mesos_actor.isolation.memory_use import CgroupMemory, read_cgroup_memory, read_file_io_bytes, read_process_memory
 from mesos_actor.isolation.pipeline.peaks import CgroupPeak, Reading, Sample
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import Usage
+from mesos_actor.runtime.system.memory_use import (
+    CgroupMemory,
+    read_cgroup_memory,
+    read_file_io_bytes,
+    read_process_memory,
+)
 
 NEGLIGIBLE_BYTES = 2 << 20
 """The amount of memory that is too small to be worth further reads to find out whether it was cache."""

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from mesos_actor.isolation.cgroups.files import read_file
 from mesos_actor.isolation.inside import closed_after
-from mesos_actor.isolation.memory_use import read_process_memory
+from mesos_actor.runtime.system.memory_use import read_process_memory
 
 SESSION_SCORES = range(997, 0, -10)
 """The oom_score_adj values of sessions' processes, indexed by the per cent of the memory limit that is discounted. In

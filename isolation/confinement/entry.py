@@ -63,11 +63,11 @@ from collections.abc import Callable
 from typing import Any
 
 from mesos_actor.isolation.confinement import mounts, namespaces, privileges, terminal, user_namespace
-from mesos_actor.isolation.confinement.syscalls import RESOLVE_NO_XDEV, processor_error
 from mesos_actor.isolation.inside import ROOT_LINKS, closed_after, open_inside
 from mesos_actor.isolation.privacy import hiding
 from mesos_actor.isolation.privacy.locking import lock_mounts
 from mesos_actor.isolation.spawn_errors import SpawnError, step
+from mesos_actor.runtime.system.syscalls import RESOLVE_NO_XDEV, processor_error
 
 KNOWN = frozenset(
     (

@@ -11,9 +11,9 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.spawn_errors import SpawnError, step
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 OCI_VERSION = "1.0.2"
 """The version of the OCI runtime specification that a hook's bundle and state declare."""

@@ -18,17 +18,17 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.confinement.hooks import make_bundle, run_hook
-from mesos_actor.isolation.confinement.syscalls import (
+from mesos_actor.isolation.confinement.user_namespace import create, map_layers
+from mesos_actor.isolation.inside import INNER_LINKS, ROOT_LINKS, closed_after, make_inside, open_inside
+from mesos_actor.isolation.spawn_errors import SpawnError
+from mesos_actor.runtime.system import syscalls as linux_calls
+from mesos_actor.runtime.system.syscalls import (
     MOUNT_ATTR_NODEV,
     MOUNT_ATTR_NOEXEC,
     MOUNT_ATTR_NOSUID,
     MOUNT_ATTR_RDONLY,
 )
-from mesos_actor.isolation.confinement.user_namespace import create, map_layers
-from mesos_actor.isolation.inside import INNER_LINKS, ROOT_LINKS, closed_after, make_inside, open_inside
-from mesos_actor.isolation.spawn_errors import SpawnError
 
 _NO_SUID_DEV = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV
 _DATA = _NO_SUID_DEV | MOUNT_ATTR_NOEXEC

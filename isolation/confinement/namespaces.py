@@ -29,11 +29,11 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.confinement.wait_loops import DESCRIPTOR, FAILED, PASSED_ON, OutputPipe, run_init, run_waiter
 from mesos_actor.isolation.launcher.cgroup_members import write_file
-from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.isolation.spawn_errors import SpawnError, step
+from mesos_actor.runtime.system import syscalls as linux_calls
+from mesos_actor.runtime.system.portable_calls import pidfd_open
 
 KINDS = {
     "user": linux_calls.CLONE_NEWUSER,

@@ -13,10 +13,10 @@ import os
 import resource
 from typing import Any
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.launcher.limits import set_limit
 from mesos_actor.isolation.privacy.hiding import enter_landlock_domain
 from mesos_actor.isolation.spawn_errors import step
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 MAX_CAPABILITIES = 64
 """The number of bits in the kernel's capability sets; about 41 are in use."""

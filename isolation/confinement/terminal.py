@@ -12,9 +12,9 @@ import os
 import signal
 import termios
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.confinement.namespaces import close_all_but
 from mesos_actor.isolation.confinement.wait_loops import FAILED, INPUT, OUTPUT, TERMINAL, run_relay
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 FIRST_WINDOW = (24, 80)
 """The initial size of a terminal, in rows and columns."""

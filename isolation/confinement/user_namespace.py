@@ -16,10 +16,10 @@ import sys
 from collections.abc import Iterable
 from typing import Any, NoReturn
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.spawn_errors import SpawnError
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 _FIRST_OWNER_ID = (1 << 32) - (1 << 16)
 _OWNER_COUNT = 1 << 15

@@ -17,12 +17,12 @@ import struct
 from collections.abc import Container, Sequence
 from typing import NamedTuple, NoReturn
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.launcher import leftovers
 from mesos_actor.isolation.launcher.output_note import add_warning
 from mesos_actor.isolation.launcher.process_tree import descendants_of
 from mesos_actor.isolation.output_pipes import MAX_LAST_READS, PIPE_READ_BYTES
-from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
+from mesos_actor.runtime.system import syscalls as linux_calls
+from mesos_actor.runtime.system.portable_calls import pidfd_open, pidfd_send_signal
 
 FAILED = 127
 """The exit status of a helper that cannot go on."""

@@ -24,8 +24,8 @@ from typing import Final
 import msgspec
 
 from mesos_actor.isolation.cgroups.cgroup import CgroupError
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 ANY: Final = -1
 """Wildcard for a major or minor number."""

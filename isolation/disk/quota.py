@@ -17,9 +17,9 @@ import stat
 import struct
 from pathlib import Path
 
-from mesos_actor.isolation.confinement.syscalls import syscall
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.file_names import naming
+from mesos_actor.runtime.system.syscalls import syscall
 
 _QUOTACTL_FD = 443
 """The number of the system call quotactl_fd, the same on every architecture."""

@@ -14,7 +14,6 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from mesos_actor.isolation.checkpoint_links import find_link
-from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
 from mesos_actor.isolation.disk.limit import shown_name, shown_size
 from mesos_actor.isolation.disk.usage import DiskUsage, Look, LoopSchedule, Round, ScanTarget, Schedule
@@ -34,6 +33,7 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.storage.reserve import Reserve, is_full, remedy
+from mesos_actor.runtime.system import syscalls
 
 RESERVE_AGAIN_S = 60.0
 """Interval between attempts to refill the reserve."""

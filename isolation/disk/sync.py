@@ -21,7 +21,6 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.disk.inputs import NO_INPUTS, FetchedInputs, Inputs, place_of
 from mesos_actor.isolation.disk.quota import XFS_MAGIC, magic_of
 from mesos_actor.isolation.disk.space import keep_write_errors, sync_file_system
@@ -30,7 +29,6 @@ from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME
 from mesos_actor.isolation.launcher.sandbox_layout import TEMPORARY
 from mesos_actor.isolation.output.files import STREAMS, is_empty
 from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, FrameworkId, Principal
@@ -38,6 +36,8 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import FilesSynced, SyncFiles, SyncOutput
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.system import syscalls
+from mesos_actor.runtime.system.threads import Threads
 
 ACCEPTS: Mapping[type[Message], Sender] = {SyncFiles: Sender.PORT, SyncOutput: Sender.PORT}
 """The messages that this port accepts, and who may send each."""

@@ -22,9 +22,9 @@ from typing import NamedTuple, Protocol, TypeVar
 import msgspec
 
 from mesos_actor.isolation.inside import open_inside
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.ports import TimerHandle
+from mesos_actor.runtime.system.threads import Threads
 
 ENTRIES_A_SLICE = 10_000
 """The directory entries that one slice of a scan covers, in about 20 ms."""

@@ -17,7 +17,6 @@ from mesos_actor.isolation.disk.merging import merge_directories
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.inside import closed_after, remove_tree
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.ids import Address, Principal
@@ -30,6 +29,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import checkpointed
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.store import sync_directory
+from mesos_actor.runtime.system.threads import Threads
 
 ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT, MergeDirectories: Sender.PORT}
 """The messages that this port accepts, and who may send each."""

@@ -49,7 +49,6 @@ from mesos_actor.isolation.pipeline.leases import Leases
 from mesos_actor.isolation.pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
 from mesos_actor.isolation.pipeline.peaks import Peaks
 from mesos_actor.isolation.pipeline.ports import find_taken_port
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.usage import Measurements, ProcessTrees
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal
@@ -75,6 +74,7 @@ from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.validation.image_reference import ImageSummary
 from mesos_actor.protocol.validation.network import port_taken_text
 from mesos_actor.protocol.validation.team_limits import default_pids
+from mesos_actor.runtime.system.threads import Threads
 
 CALL_THREADS = 8
 """The number of threads for calls to Docker Engine."""

@@ -8,7 +8,7 @@ from signal import SIGKILL
 
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher.process_tree import stat_of
-from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
+from mesos_actor.runtime.system.portable_calls import pidfd_open, pidfd_send_signal
 
 
 def is_in_container(pid: int, engine_id: str) -> bool:

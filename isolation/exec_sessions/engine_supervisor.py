@@ -24,8 +24,8 @@ from mesos_actor.isolation.docker.engine import CALL_TIMEOUT_S, Engine, EngineEr
 from mesos_actor.isolation.docker.processes import is_in_container
 from mesos_actor.isolation.exec_sessions.supervisor import CUT_SHORT, is_cut_short
 from mesos_actor.isolation.launcher.process_tree import stat_of
-from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
+from mesos_actor.runtime.system.portable_calls import pidfd_open
 
 HEADER_BYTES = 8
 """The size of the header of a frame in the engine's output stream."""

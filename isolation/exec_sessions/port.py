@@ -24,7 +24,6 @@ from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.launcher.stopping import programs
 from mesos_actor.isolation.output.files import STREAMS
 from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.isolation.portable_calls import pidfd_send_signal
 from mesos_actor.isolation.sandbox import ReadError, read_piece
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.errors import MesosActorError
@@ -45,6 +44,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.system.portable_calls import pidfd_send_signal
 
 WrapSession = Callable[[Command], Command]
 

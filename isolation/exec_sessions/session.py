@@ -35,9 +35,7 @@ from mesos_actor.isolation.exec_sessions.supervisor import CUT_SHORT
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.launcher.process_tree import kill_descendants, stat_of
 from mesos_actor.isolation.pipeline.command import CommandError
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.usage import SUPERVISED
-from mesos_actor.isolation.portable_calls import memfd_create, pidfd_open
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.exec_sessions import (
@@ -50,6 +48,8 @@ from mesos_actor.protocol.messages.exec_sessions import (
     WriteExec,
 )
 from mesos_actor.runtime.own_python import Invocation, own_python, with_packages
+from mesos_actor.runtime.system.portable_calls import memfd_create, pidfd_open
+from mesos_actor.runtime.system.threads import Threads
 
 BURST_BYTES = 1 << 20
 """The size of an output pipe whose client reads ahead."""

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from mesos_actor.isolation.exec_sessions.session import SessionProcess
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.launcher.process_tree import signal_session
-from mesos_actor.isolation.portable_calls import pidfd_send_signal
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.exec_sessions import ExecResult, SpawnExec
 from mesos_actor.protocol.messages.values import Command
+from mesos_actor.runtime.system.portable_calls import pidfd_send_signal
 
 ASKS_FOR_SIGNAL = 3
 """The exit status by which a stand-in says that there is no wrapper. The client sees 0."""

@@ -28,14 +28,6 @@ import time
 from typing import Any, NoReturn
 
 from mesos_actor.isolation.confinement import privileges
-from mesos_actor.isolation.confinement.syscalls import (
-    CLONE_NEWPID,
-    CLONE_NEWUSER,
-    PR_SET_DUMPABLE,
-    PR_SET_PDEATHSIG,
-    prctl,
-    setns,
-)
 from mesos_actor.isolation.confinement.terminal import take_control
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.process_tree import (
@@ -57,8 +49,16 @@ from mesos_actor.isolation.launcher.spawn import (
     execute,
     resolve,
 )
-from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.isolation.spawn_errors import SpawnError, error_text, step
+from mesos_actor.runtime.system.portable_calls import pidfd_open
+from mesos_actor.runtime.system.syscalls import (
+    CLONE_NEWPID,
+    CLONE_NEWUSER,
+    PR_SET_DUMPABLE,
+    PR_SET_PDEATHSIG,
+    prctl,
+    setns,
+)
 
 PR_SET_CHILD_SUBREAPER = 36
 """The prctl(2) option that makes a process the parent of its orphaned descendants."""

@@ -29,7 +29,6 @@ from mesos_actor.isolation.pipeline.command import (
 )
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
 from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
-from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
 from mesos_actor.isolation.reuse.terms import forbid_reuse
 from mesos_actor.protocol import environment
@@ -37,6 +36,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import SpawnExec
 from mesos_actor.protocol.passed_variables import PREFIX
 from mesos_actor.protocol.validation.container import DOCKER
+from mesos_actor.runtime.system.portable_calls import pidfd_open
 from mesos_actor.transport.descriptors import inherited
 
 PROC_NAMES = {"mount": "mnt", "pid": "pid_for_children"}

@@ -23,12 +23,12 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
 
-from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNET, setns
 from mesos_actor.isolation.exec_sessions.target import Ids, Targets
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import MesosActorError, Unavailable
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.runtime.own_python import own_python
+from mesos_actor.runtime.system.syscalls import CLONE_NEWNET, setns
 
 LOOPBACK = "127.0.0.1"
 """The IPv4 loopback address."""

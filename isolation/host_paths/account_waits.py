@@ -28,10 +28,10 @@ from mesos_actor.isolation.host_paths import accounts
 from mesos_actor.isolation.host_paths.home_states import NO_HOME, HomeState
 from mesos_actor.isolation.host_paths.processes import cancelled_by, helper_of
 from mesos_actor.isolation.pipeline.isolator import IsolatorError
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.ports import Outlet
+from mesos_actor.runtime.system.threads import Threads
 
 MAX_MISSING_S = 30.0
 """How long a home may be missing before launches go on without it."""

@@ -16,11 +16,11 @@ from contextlib import suppress
 from pathlib import Path
 from weakref import WeakValueDictionary
 
-from mesos_actor.isolation.confinement.syscalls import sync_file_system
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.rootfs import RootfsPlan, copy_rootfs, shift_owners, subtree
 from mesos_actor.isolation.inside import closed_after, open_inside, remove_all
 from mesos_actor.isolation.pipeline.volumes import has_entries
+from mesos_actor.runtime.system.syscalls import sync_file_system
 
 COPYING = ".mesos-actor-copying"
 """The directory in a volume into which the image's files are being copied."""

@@ -20,7 +20,7 @@ from mesos_actor.isolation.launcher import cgroup_members
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.container import Container, signal_one
 from mesos_actor.isolation.launcher.wire import TEXT_DIED_STARTING, TEXT_HOST_RESTARTED, TEXT_LAUNCHER_DIED
-from mesos_actor.isolation.portable_calls import pidfd_open
+from mesos_actor.runtime.system.portable_calls import pidfd_open
 
 _INFO = struct.Struct("=QQ11Ii")
 """The first published `struct pidfd_info`: mask, cgroupid, eleven ids, exit_code."""

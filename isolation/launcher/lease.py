@@ -13,9 +13,9 @@ import os
 import struct
 import time
 
-from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.isolation.spawn_errors import SpawnError
 from mesos_actor.protocol.errors import LEASE_LOST
+from mesos_actor.runtime.system.portable_calls import memfd_create
 
 _FORMAT = struct.Struct("qd")
 """The encoding of the lease's number, and of its end on the monotonic clock."""

@@ -17,7 +17,7 @@ import resource
 import signal
 import time
 
-from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
+from mesos_actor.runtime.system.portable_calls import pidfd_open, pidfd_send_signal
 
 MARKER_PREFIX = b"MESOS_CONTAINER_ID="
 """The start of the environment entry that marks a process with its container's id."""

@@ -54,10 +54,10 @@ from mesos_actor.isolation.launcher.spawn import read_report, spawn
 from mesos_actor.isolation.launcher.stop_hooks import StopHooks, hook_of
 from mesos_actor.isolation.launcher.stopping import helpers_and_command, receivers
 from mesos_actor.isolation.launcher.wire import MAX_CONTAINERS
-from mesos_actor.isolation.memory_use import RUSAGE_BLOCK_BYTES, ChildPeaks
 from mesos_actor.isolation.reuse.cache import ContainerCache
 from mesos_actor.isolation.reuse.terms import EXITED, STARTED
 from mesos_actor.isolation.spawn_errors import SpawnError
+from mesos_actor.runtime.system.memory_use import RUSAGE_BLOCK_BYTES, ChildPeaks
 
 PATIENCE_S = 0.02
 """How long a launch waits for reports. Most children need less, so that few are starting at once."""

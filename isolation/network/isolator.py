@@ -55,7 +55,6 @@ from mesos_actor.isolation.pipeline.isolator import (
 )
 from mesos_actor.isolation.pipeline.paths import RESOLVER
 from mesos_actor.isolation.pipeline.records import ContainerRecords
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, host_of
@@ -71,6 +70,7 @@ from mesos_actor.protocol.validation.network import (
     ports_text,
     published_error,
 )
+from mesos_actor.runtime.system.threads import Threads
 
 UPSTREAM = "/run/systemd/resolve/resolv.conf"
 """The file that lists the upstream servers of systemd-resolved (systemd-resolved.service(8))."""

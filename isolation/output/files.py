@@ -25,9 +25,9 @@ from collections.abc import Iterator
 
 import msgspec
 
-from mesos_actor.isolation.confinement.syscalls import COLLAPSE_RANGE, KEEP_SIZE, PUNCH_HOLE, fallocate
 from mesos_actor.isolation.inside import closed_after, open_inside
 from mesos_actor.protocol.validation.output_limit import HEAD_BYTES, MAX_FILES, head_of
+from mesos_actor.runtime.system.syscalls import COLLAPSE_RANGE, KEEP_SIZE, PUNCH_HOLE, fallocate
 
 STREAMS = ("stdout", "stderr")
 """The names of a task's output streams, and of their files in the sandbox."""

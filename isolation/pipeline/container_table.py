@@ -30,7 +30,6 @@ from mesos_actor.isolation.pipeline.isolator import Isolation, Limitation
 from mesos_actor.isolation.pipeline.paths import LONG_NAME, directory_name, sandbox_of
 from mesos_actor.isolation.pipeline.peaks import NO_READING, Peaks, Reading
 from mesos_actor.isolation.pipeline.records import ExecContexts
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.ids import ContainerId, OperationId
 from mesos_actor.protocol.messages.containers import (
@@ -43,6 +42,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
 )
 from mesos_actor.protocol.ports import Outlet
+from mesos_actor.runtime.system.threads import Threads
 
 MAX_STUCK = 10_000
 """Maximum containers whose failed cleanup is retried. Further ones are found again at the agent's next start."""

@@ -7,10 +7,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from mesos_actor.isolation.images.errors import ImageDenied
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.containers import FindDigest, ImageLookedUp, LaunchContainer
 from mesos_actor.protocol.validation.image_reference import ImageSummary
+from mesos_actor.runtime.system.threads import Threads
 
 MAX_LOOKUPS_PER_TENANT = 32
 """The most unfinished image lookups of one tenant; further ones are refused."""

@@ -55,7 +55,6 @@ from mesos_actor.isolation.pipeline.helper_process import (
     check_fit,
     run_in_helper,
 )
-from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.fetching import READ_TIMEOUT_S, Progress
 from mesos_actor.protocol.ids import FrameworkId
@@ -66,6 +65,7 @@ from mesos_actor.protocol.resources.text import size_text
 from mesos_actor.protocol.space import UNLIMITED_BYTES
 from mesos_actor.protocol.validation.uris import public_name
 from mesos_actor.protocol.validation.workdirs import WorkdirName
+from mesos_actor.runtime.system.portable_calls import memfd_create
 
 MAX_ENTRIES = 128
 """Limit on cached files; each holds a descriptor."""

@@ -18,9 +18,9 @@ from typing import IO, Self
 
 import msgspec
 
-from mesos_actor.isolation import zygote
-from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.runtime.own_python import own_python, with_packages
+from mesos_actor.runtime.system import zygote
+from mesos_actor.runtime.system.portable_calls import memfd_create
 
 IDLE_S = 60.0
 """The time without a request after which a zygote ends, so that an idle agent does not pay for its memory."""

@@ -219,7 +219,7 @@ def answer(
     groups) to switch to. Import all needed modules first, because that user may be unable to read them."""
     "".encode("cp437")  # preload the codec for zip file names
     os.nice(niceness)
-    from mesos_actor.isolation.confinement.syscalls import (  # clients import this module, also without Linux
+    from mesos_actor.runtime.system.syscalls import (  # clients import this module, also without Linux
         PR_SET_PDEATHSIG,
         prctl,
     )

@@ -15,11 +15,11 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from mesos_actor.isolation.memory_use import CgroupMemory
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import ContainerExited, Usage
 from mesos_actor.protocol.messages.values import Statistics
+from mesos_actor.runtime.system.memory_use import CgroupMemory
 
 MAPPING_STEP_BYTES = 32 << 20
 """The growth of a process's mapped files between two samples that is taken to mean that it reads through a data set."""

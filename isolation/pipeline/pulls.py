@@ -14,12 +14,12 @@ from mesos_actor.isolation.host_paths.processes import cancelled_by
 from mesos_actor.isolation.pipeline.digests import MAX_ERROR_CHARS
 from mesos_actor.isolation.pipeline.fetch_context import FetchContext
 from mesos_actor.isolation.pipeline.isolator import IsolatorError
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.fetching import FetchReport
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import FetchState, FindDigest, ImageLookedUp, LaunchContainer
 from mesos_actor.protocol.ports import Outlet
+from mesos_actor.runtime.system.threads import Threads
 
 PULLS_PER_TENANT = 8
 """The most image pulls of one tenant that run at a time. Further pulls wait for their turn."""

@@ -15,9 +15,7 @@ from mesos_actor.isolation.pipeline.command import owner_of
 from mesos_actor.isolation.pipeline.fetch_target import FetchTarget, relative_parts
 from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper
 from mesos_actor.isolation.pipeline.paths import sandbox_of
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.isolation.pipeline.volumes import sandbox_owner
-from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -25,6 +23,8 @@ from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
 from mesos_actor.protocol.messages.containers import LaunchContainer, RenderTemplates, TemplatesRendered
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.system.portable_calls import memfd_create
+from mesos_actor.runtime.system.threads import Threads
 
 ACCEPTS: dict[type[Message], Sender] = {RenderTemplates: Sender.PORT}
 """The messages that this port accepts, and who may send each."""

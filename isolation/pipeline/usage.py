@@ -17,11 +17,11 @@ from mesos_actor.isolation.launcher.process_tree import (
     marker_of,
     stat_of,
 )
-from mesos_actor.isolation.memory_use import read_process_memory, read_share_bytes
 from mesos_actor.isolation.pipeline.peaks import Peaks, Reading, Sample
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import ContainerUsage, MeasureContainers, Usage
+from mesos_actor.runtime.system.memory_use import read_process_memory, read_share_bytes
+from mesos_actor.runtime.system.threads import Threads
 
 MAX_PROCESSES = 20_000
 """Maximum processes measured of one container. Beyond this, usage is underreported."""

@@ -14,9 +14,9 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.inside import make_inside, open_inside
 from mesos_actor.isolation.spawn_errors import SpawnError, step
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _CREATE_RULESET = 444

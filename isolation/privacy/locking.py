@@ -13,10 +13,10 @@ import os
 import socket
 from typing import NoReturn
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher.process_tree import read
 from mesos_actor.isolation.spawn_errors import step
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 
 def lock_mounts() -> None:

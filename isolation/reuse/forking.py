@@ -9,12 +9,12 @@ import signal
 import socket
 from collections.abc import Callable, Iterator
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.confinement.namespaces import close_all_but
 from mesos_actor.isolation.confinement.wait_loops import FAILED
 from mesos_actor.isolation.launcher.spawn import RESET_SIGNALS, drop_oom_protection
 from mesos_actor.isolation.launcher.wire import pack
 from mesos_actor.isolation.reuse.terms import REFUSED
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 
 def fork(serve: Callable[[socket.socket, socket.socket], None], launcher: socket.socket, peer: socket.socket) -> int:

@@ -10,7 +10,6 @@ import errno
 import os
 import socket
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.confinement.namespaces import close_from
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher import cgroup_members
@@ -21,6 +20,7 @@ from mesos_actor.isolation.reuse.forking import refusing
 from mesos_actor.isolation.reuse.task_mounts import ImageMounts, PrivateMounts, TaskMounts
 from mesos_actor.isolation.reuse.terms import MAX_REQUEST_BYTES, has_mount_namespace, has_pid_namespace, unpack_request
 from mesos_actor.isolation.spawn_errors import SpawnError
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
 

@@ -16,9 +16,9 @@ import socket
 import struct
 from collections.abc import Container
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.launcher.leftovers import RELAY_NAME
 from mesos_actor.isolation.output_pipes import OutputPipes
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 
 class RunnerPipes(OutputPipes):

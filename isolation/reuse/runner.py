@@ -11,7 +11,6 @@ import socket
 from collections.abc import Callable, Iterator
 
 from mesos_actor.isolation.confinement import entry
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.confinement.namespaces import close_all_but
 from mesos_actor.isolation.launcher import shortcut, spawn
 from mesos_actor.isolation.launcher.cgroup_members import UNSHARE_CAPABILITY
@@ -19,8 +18,6 @@ from mesos_actor.isolation.launcher.limits import get_limit, set_limit
 from mesos_actor.isolation.launcher.output_files import redirect
 from mesos_actor.isolation.launcher.program import UMASK, Program, limit_number
 from mesos_actor.isolation.launcher.wire import pack
-from mesos_actor.isolation.memory_use import RUSAGE_BLOCK_BYTES
-from mesos_actor.isolation.portable_calls import spawn_in_session
 from mesos_actor.isolation.reuse import shared_view
 from mesos_actor.isolation.reuse.forking import end_with_parent, refusing
 from mesos_actor.isolation.reuse.init import Init
@@ -35,6 +32,9 @@ from mesos_actor.isolation.reuse.terms import (
     unpack_request,
 )
 from mesos_actor.isolation.reuse.traces import Traces
+from mesos_actor.runtime.system import syscalls as linux_calls
+from mesos_actor.runtime.system.memory_use import RUSAGE_BLOCK_BYTES
+from mesos_actor.runtime.system.portable_calls import spawn_in_session
 
 _RUSAGE_WORDS = 18
 _WITHOUT_REAPING = os.WEXITED | os.WNOWAIT

@@ -9,12 +9,12 @@ import os
 from typing import Any
 
 from mesos_actor.isolation.confinement import entry
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.launcher import spawn
 from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT, UNSHARE_CAPABILITY
 from mesos_actor.isolation.launcher.program import Program
 from mesos_actor.isolation.reuse.init import Init
 from mesos_actor.isolation.reuse.terms import own_paths, shared_volumes
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 
 def enter(first: Program, parked: str, init: Init | None) -> None:

@@ -11,8 +11,6 @@ import os
 import time
 
 from mesos_actor.isolation.confinement import mounts
-from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.confinement.syscalls import CLONE_NEWNS, MOUNT_ATTR_NODEV, MOUNT_ATTR_RDONLY
 from mesos_actor.isolation.inside import ROOT_LINKS, open_inside
 from mesos_actor.isolation.launcher.cgroup_members import CGROUP_MOUNT
 from mesos_actor.isolation.launcher.program import Program
@@ -20,6 +18,8 @@ from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH, has_fixed_
 from mesos_actor.isolation.privacy import hiding
 from mesos_actor.isolation.reuse.terms import own_paths
 from mesos_actor.isolation.spawn_errors import SpawnError
+from mesos_actor.runtime.system import syscalls as linux_calls
+from mesos_actor.runtime.system.syscalls import CLONE_NEWNS, MOUNT_ATTR_NODEV, MOUNT_ATTR_RDONLY
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
 _OF_CGROUP = MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV | linux_calls.MOUNT_ATTR_NOSUID | linux_calls.MOUNT_ATTR_NOEXEC

@@ -9,8 +9,8 @@ import signal
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.launcher.process_tree import OwnChildren
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 _OF_RUNNER = ("/proc/self/limits", "/proc/self/oom_score_adj", "/proc/self/coredump_filter")
 _OF_IPC = ("/proc/sysvipc/shm", "/proc/sysvipc/sem", "/proc/sysvipc/msg")

@@ -1,3 +1,4 @@
-"""The rules by which the registry (`registry_state`) checks and applies commands. They are pure, so all masters decide
-alike.
+"""The registry's records, and the rules by which commands change them. They are pure, so all masters decide alike.
+
+Start at `registry_state`, which applies a command to the records of `registry_records`.
 """

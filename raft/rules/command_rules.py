@@ -42,8 +42,8 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import INVITED_PRINCIPAL, may_act_for
-from mesos_actor.raft.accounts import size_of
-from mesos_actor.raft.registry_records import RegistryState
+from mesos_actor.raft.rules.accounts import size_of
+from mesos_actor.raft.rules.registry_records import RegistryState
 
 MAX_STRING_LENGTH = 255
 """The maximum characters of each id, name, role and registration in a command."""

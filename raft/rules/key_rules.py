@@ -24,7 +24,7 @@ from mesos_actor.protocol.messages.registry import (
     SecretFilesRecord,
 )
 from mesos_actor.protocol.ownership import JOB_PRINCIPAL
-from mesos_actor.raft.registry_records import Applied, NotApplied, RegistryState
+from mesos_actor.raft.rules.registry_records import Applied, NotApplied, RegistryState
 
 MAX_JOB_KEYS = 2_000
 """The limit on the keys that are issued to jobs as their credentials."""

@@ -13,7 +13,7 @@ from mesos_actor.protocol.messages.registry import (
     RewriteRecords,
     read_key,
 )
-from mesos_actor.raft.registry_records import Applied, RegistryState
+from mesos_actor.raft.rules.registry_records import Applied, RegistryState
 
 
 def rewrite_records(state: RegistryState, _cluster: ClusterRecord, command: RewriteRecords) -> Applied:

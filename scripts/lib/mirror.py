@@ -14,7 +14,7 @@ from pathlib import Path
 from urllib.parse import unquote, urljoin, urlsplit
 from urllib.request import Request, urlopen
 
-MIRRORS = runpy.run_path(str(Path(__file__).resolve().parents[2] / "features/job_client/shell/mirrors.py"))
+MIRRORS = runpy.run_path(str(Path(__file__).resolve().parents[2] / "features/job_client/shell/sending/mirrors.py"))
 
 
 def fetch_wheel(name: str) -> bytes:

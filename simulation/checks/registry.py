@@ -30,7 +30,7 @@ from mesos_actor.protocol.messages.registry import (
     Leading,
     Propose,
 )
-from mesos_actor.raft.registry_records import RegistryState
+from mesos_actor.raft.rules.registry_records import RegistryState
 from mesos_actor.raft.state_machine import decode_proposal, disks_named_in
 from mesos_actor.simulation.checks.base import ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster

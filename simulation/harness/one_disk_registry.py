@@ -16,8 +16,8 @@ from mesos_actor.protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from mesos_actor.raft.registry_records import Applied, RegistryState
-from mesos_actor.raft.registry_state import apply
+from mesos_actor.raft.rules.registry_records import Applied, RegistryState
+from mesos_actor.raft.rules.registry_state import apply
 
 STARTS = "starts"
 """The name of an unused role, in whose weight the number of starts is stored."""

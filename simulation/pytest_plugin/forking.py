@@ -16,8 +16,8 @@ from signal import SIGKILL
 
 import msgspec
 
-from mesos_actor.isolation.zygote import request_fork
 from mesos_actor.runtime.local_processes import START_LIMIT_S, LocalProcess
+from mesos_actor.runtime.system.zygote import request_fork
 
 _START = [sys.executable, "-m", "mesos_actor", "start"]
 _INTERPRETER_VARIABLES = ("PYTHON", "LD_", "LC_", "LANG", "MALLOC_", "COV")

@@ -19,7 +19,7 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.ownership import DRAIN, PREEMPTION, VOLUME_MOVE
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.runtime.removal_text import removal_error
+from mesos_actor.runtime.clients.removal_text import removal_error
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.judge.files import names_service

@@ -64,7 +64,7 @@ from mesos_actor.protocol.ports import BasePort, Outlet
 from mesos_actor.protocol.retention import Action, decide_what_goes, wanted_space
 from mesos_actor.protocol.shared_reads import read_whole_files
 from mesos_actor.protocol.validation.network import published_error
-from mesos_actor.runtime.removal_text import removal_error
+from mesos_actor.runtime.clients.removal_text import removal_error
 from mesos_actor.simulation.world.commands import Run, run_of
 from mesos_actor.simulation.world.pulls import FakePulls, HostImages
 

@@ -16,8 +16,8 @@ from typing import Any, NoReturn
 import msgpack
 
 from mesos_actor.isolation.confinement import entry as confinement
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.spawn_errors import SpawnError
+from mesos_actor.runtime.system import syscalls as linux_calls
 
 
 def start(request: dict[str, Any]) -> dict[str, Any]:

@@ -16,7 +16,6 @@ from urllib.request import urlopen
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.isolation.confinement import syscalls as linux_calls
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
 from mesos_actor.isolation.network.commands import NetworkHost
@@ -37,6 +36,7 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.network import MARKS
+from mesos_actor.runtime.system import syscalls as linux_calls
 from tests.isolation.benches import RealBench
 from tests.isolation.network.network_bench import Log, of_team
 

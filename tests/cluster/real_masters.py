@@ -14,9 +14,9 @@ from mesos_actor.protocol.messages.raft import MemberDescription
 from mesos_actor.protocol.messages.registry import WeightRecord
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.runtime import client
+from mesos_actor.runtime.clients.registry_client import MasterStatus, describe, leader_of, read_registry
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import LocalProcess, free_ports
-from mesos_actor.runtime.registry_client import MasterStatus, describe, leader_of, read_registry
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 

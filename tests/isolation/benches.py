@@ -17,13 +17,13 @@ from typing import Any, Protocol, TypeVar
 
 from mesos_actor.isolation.launcher.adoption import REAPED_WITHIN_S, wait_status
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer, RecoverContainers
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.ports import Batching, Port, TimerHandle
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.runtime.system.portable_calls import pidfd_open, pidfd_send_signal
 from mesos_actor.simulation.world.commands import Run, run_of
 from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandbox, Survivors
 from tests.patience import PATIENCE_S

@@ -47,7 +47,7 @@ from mesos_actor.protocol.messages.containers import (
     SandboxesRemoved,
 )
 from mesos_actor.protocol.messages.http import InspectPath
-from mesos_actor.runtime.removal_text import removal_error
+from mesos_actor.runtime.clients.removal_text import removal_error
 from tests.patience import PATIENCE_S
 
 # Listing and reading a sandbox never leaves it, and never blocks.

@@ -9,7 +9,7 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.access import AuditLine, ChangeAccess
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.registry import AppendAudit, AuditRecord
-from mesos_actor.raft.registry_state import apply
+from mesos_actor.raft.rules.registry_state import apply
 from tests.protocol.access_rules import rule
 from tests.raft.registry_samples import state
 

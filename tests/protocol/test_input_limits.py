@@ -12,7 +12,7 @@ import pytest
 from mesos_actor import Framework, Jobs
 from mesos_actor.apps.daemon.agent_health import gpus_of
 from mesos_actor.apps.daemon.config import load_config
-from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.protocol.errors import ConfigError, InvalidInput, LocalError, MesosActorError
 from mesos_actor.protocol.input_limits import check_nesting, take_all
 from mesos_actor.testing import FrameworkHarness

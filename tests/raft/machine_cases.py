@@ -6,7 +6,7 @@ import msgspec
 
 from mesos_actor.protocol.ids import ClusterId, OperationId, Role, Term
 from mesos_actor.protocol.messages.registry import Command, FoundCluster, SetWeight
-from mesos_actor.raft.registry_records import Applied
+from mesos_actor.raft.rules.registry_records import Applied
 from mesos_actor.raft.state_machine import (
     PROPOSAL,
     Proposal,

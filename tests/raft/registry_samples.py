@@ -10,8 +10,8 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.raft.registry_records import Applied, NotApplied, RegistryState
-from mesos_actor.raft.registry_state import apply
+from mesos_actor.raft.rules.registry_records import Applied, NotApplied, RegistryState
+from mesos_actor.raft.rules.registry_state import apply
 
 INFO, OTHER = (AgentInfo(name, Address(f"tcp://{name}:1/agent"), Resources.parse("cpus:1")) for name in ("a", "b"))
 FRAMEWORK, CHANGED = FrameworkInfo("f"), FrameworkInfo("g")

@@ -37,7 +37,7 @@ from mesos_actor.protocol.releases import THIS
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import backup as backup_module
 from mesos_actor.raft.backup import Backup, decode_backup, digest, encode_backup
-from mesos_actor.raft.registry_records import RegistryState
+from mesos_actor.raft.rules.registry_records import RegistryState
 from tests.strategies import structs
 
 Records = tuple[AnyClusterRecord, ...]

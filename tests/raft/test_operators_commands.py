@@ -16,7 +16,7 @@ from mesos_actor.protocol.messages.registry import (
     SetTeams,
 )
 from mesos_actor.protocol.validation.access import digest_of
-from mesos_actor.raft.registry_state import apply
+from mesos_actor.raft.rules.registry_state import apply
 from tests.raft.registry_samples import denied, state
 
 INVITATION = "i" * 40

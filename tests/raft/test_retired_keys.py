@@ -14,9 +14,9 @@ from mesos_actor.protocol.messages.registry import (
     MarkGone,
     RedeemInvitation,
 )
-from mesos_actor.raft.registry_records import Applied, RegistryState
-from mesos_actor.raft.registry_state import apply
 from mesos_actor.raft.rules import command_rules
+from mesos_actor.raft.rules.registry_records import Applied, RegistryState
+from mesos_actor.raft.rules.registry_state import apply
 from tests.raft.registry_samples import INFO, denied, state
 
 INVITATION = "i" * 40

@@ -14,7 +14,7 @@ from mesos_actor.protocol.ids import ClusterId, OperationId, Principal, Role, Te
 from mesos_actor.protocol.keys import key_id
 from mesos_actor.protocol.messages.registry import Command, FoundCluster, SetWeight, key_of
 from mesos_actor.raft import state_machine as module
-from mesos_actor.raft.registry_records import Applied, NotApplied
+from mesos_actor.raft.rules.registry_records import Applied, NotApplied
 from mesos_actor.raft.state_machine import (
     FORMAT_VERSION,
     MAX_CLIENTS,

@@ -34,7 +34,7 @@ from mesos_actor.features.calls import lane
 from mesos_actor.features.calls.shell import pickling, results, wire
 from mesos_actor.features.calls.shell import unpickling as former_unpickling
 from mesos_actor.features.history import job_rows
-from mesos_actor.features.job_client.shell.output_plan import OutputPlan
+from mesos_actor.features.job_client.shell.outputs.output_plan import OutputPlan
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.mounts import VolumeHomes
 from mesos_actor.features.jobs.batch.records import Leftover

@@ -17,8 +17,8 @@ import msgspec
 
 from mesos_actor.protocol.messages.registry import AnyClusterRecord, Command
 from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.raft import registry_state
-from mesos_actor.raft.registry_records import RegistryState
+from mesos_actor.raft.rules import registry_state
+from mesos_actor.raft.rules.registry_records import RegistryState
 
 FILE = "registry-cases.gz"
 TESTS = ("tests/raft", "tests/actors", "tests/features", "tests/simulation/cluster", "tests/apps/migrations")

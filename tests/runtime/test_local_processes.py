@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports, read_process
+from mesos_actor.runtime.system.portable_calls import pidfd_open
 
 SHELL = ["sh", "-c"]
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.cli.submission.task_options import batch_from_options
-from mesos_actor.features.job_client.shell.configuration import with_configuration
-from mesos_actor.features.job_client.shell.job_file import JobFile
-from mesos_actor.features.job_client.shell.requirements import requirements_of
+from mesos_actor.features.job_client.shell.admitting.configuration import with_configuration
+from mesos_actor.features.job_client.shell.sending.requirements import requirements_of
+from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.slurm.shell import sbatch
 from mesos_actor.features.slurm.shell.inherited import read_node_files
 from mesos_actor.protocol.errors import InvalidInput

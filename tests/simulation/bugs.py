@@ -60,7 +60,6 @@ from mesos_actor.protocol.messages.raft import ReadRegistry
 from mesos_actor.protocol.messages.registry import FrameworkRecord, key_of
 from mesos_actor.protocol.messages.scheduler import Kill
 from mesos_actor.protocol.task_state import Reason, TaskState
-from mesos_actor.raft import registry_state as registry
 from mesos_actor.raft import segment
 from mesos_actor.raft.log import Journal
 from mesos_actor.raft.membership import Membership
@@ -68,8 +67,9 @@ from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.operator_requests import OperatorRequests
 from mesos_actor.raft.pysyncobj_core import RaftEngine
-from mesos_actor.raft.registry_records import RegistryState
 from mesos_actor.raft.replica import Replica
+from mesos_actor.raft.rules import registry_state as registry
+from mesos_actor.raft.rules.registry_records import RegistryState
 from mesos_actor.simulation.cluster.agents import SimAgent
 
 Bug = Callable[[pytest.MonkeyPatch], None]

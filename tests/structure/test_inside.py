@@ -14,7 +14,8 @@ from pathlib import Path
 from tests.structure.sources import nodes
 
 ISOLATION = Path(__file__).resolve().parents[2] / "isolation"
-MODULES = sorted(ISOLATION.rglob("*.py"))
+SYSTEM = ISOLATION.parent / "runtime/system"
+MODULES = sorted([*ISOLATION.rglob("*.py"), *SYSTEM.glob("*.py")])
 
 RESOLVERS = {"open_inside", "make_inside", "open_through", "Tree", "open_at"}
 CALLERS = {
@@ -194,7 +195,7 @@ JOINS = {
 
 def _name(path: Path) -> str:
     """`images/copy` of isolation/images/rootfs.py."""
-    return str(path.relative_to(ISOLATION)).removesuffix(".py")
+    return str(path.relative_to(SYSTEM if path.parent == SYSTEM else ISOLATION)).removesuffix(".py")
 
 
 @cache

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from jsonschema import Draft7Validator
 
-from mesos_actor.features.job_client.shell.local_files import with_local_files
+from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.protocol.errors import InvalidInput
 from scripts.generate.pages.job_files import CHOICES, EXAMPLES, FILES, RANGES, TABLES, Key, schema_text

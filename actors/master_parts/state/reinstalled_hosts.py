@@ -2,7 +2,7 @@
 
 A name proves nothing: any agent can claim one, and an agent that starts before its data disk is mounted looks like a
 new installation. So a former agent is never removed for its name, and may return. The new agent inherits the cordon
-when it is admitted (raft/registry_state.py).
+when it is admitted (raft/rules/registry_state.py).
 """
 
 from __future__ import annotations

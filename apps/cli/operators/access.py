@@ -14,14 +14,15 @@ from mesos_actor.apps.cli.events import Since, Until, local_time, period_us
 from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
 from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printable
 from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.features.job_client.shell.access_warnings import (
+from mesos_actor.features.job_client.shell.finding.names import resolve
+from mesos_actor.features.job_client.shell.orphans import find_orphans
+from mesos_actor.features.jobs.shell.roles import ask_role
+from mesos_actor.features.teams.shell.access_warnings import (
     OFF,
     find_losses,
     require_consent,
     warn_of_agents,
 )
-from mesos_actor.features.jobs.shell.names import resolve
-from mesos_actor.features.jobs.shell.roles import ask_role
 from mesos_actor.protocol.access import AGENT_USER, DEFAULT_ROLE, OWN_USER, RIGHTS, Access
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from mesos_actor.protocol.messages.values import FrameworkInfo
@@ -113,7 +114,8 @@ def set_rule(
     after = changed_table(table, (rule,), (), enforced=True)
 
     other_way = "" if members is None else "To add one member, use: mesos-actor team add TEAM USER"
-    require_consent(find_losses(cluster, table, after), is_given=force or dry_run, other_way=other_way)
+    losses = find_losses(table, after) + find_orphans(cluster, Access(table), Access(after))
+    require_consent(losses, is_given=force or dry_run, other_way=other_way)
     if not dry_run:
         cluster.request(ChangeAccess(new_id(), (rule,)))
 

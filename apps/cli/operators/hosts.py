@@ -11,7 +11,7 @@ from mesos_actor.apps.cli.events import holder_text, local_time, poll
 from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
 from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printable
 from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.features.jobs.shell.names import agents_named
+from mesos_actor.features.job_client.shell.finding.names import agents_named
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId

@@ -25,7 +25,8 @@ from mesos_actor.apps.daemon.addresses import outward_address
 from mesos_actor.apps.daemon.config import AGENT_KEYS, load_config
 from mesos_actor.apps.daemon.start_config import StartConfig
 from mesos_actor.apps.terminal.signatures import keyword, parameters_of, set_parameters
-from mesos_actor.features.job_client.shell.teams import give_team
+from mesos_actor.features.job_client.shell.orphans import find_orphans
+from mesos_actor.features.teams.shell.teams import give_team
 from mesos_actor.protocol.errors import InvalidInput, Unanswered
 from mesos_actor.protocol.keys import MAX_USES, UNKNOWN_INVITATION, invitation_error
 from mesos_actor.protocol.messages.access import Invite, Join, PublishedKeys
@@ -98,7 +99,7 @@ def user(
     if problem := invitation_error(name, uses, round(expires * 1_000), round((key_expires or 0) * 1_000)):
         raise InvalidInput(problem)
 
-    give_team(cluster, name, team, tuple(users.replace(",", " ").split()), force=force)
+    give_team(cluster, name, team, tuple(users.replace(",", " ").split()), find_orphans, force=force)
     _invite(name, uses, expires, cluster, key_expires or 0)
 
 

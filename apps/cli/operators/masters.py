@@ -16,12 +16,12 @@ from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.messages.clients import FinishUpgrade
 from mesos_actor.protocol.suggestions import command
-from mesos_actor.runtime import registry_client
 from mesos_actor.runtime.client import new_id
+from mesos_actor.runtime.clients import registry_client
+from mesos_actor.runtime.clients.registry_client import MasterStatus, describe, leader_of, silent_leader_text
 from mesos_actor.runtime.config_values import host_and_port, join_host_port, name_of
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity
-from mesos_actor.runtime.registry_client import MasterStatus, describe, leader_of, silent_leader_text
 
 SILENT_MS = 2_000
 """The silence after which a follower counts as cut off or without a leader. A leader contacts followers many times a

@@ -84,8 +84,8 @@ def apply(
 
     Example: mesos-actor pool apply spot.toml
     """
-    from mesos_actor.features.job_client.shell.applying import apply_pool
-    from mesos_actor.features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.job_client.shell.submitting.applying import apply_pool
+    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 
     print_applied(apply_pool(cluster, JobFile(file)))
 

@@ -12,7 +12,7 @@ from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
 from mesos_actor.apps.cli.output import Column, fail, print_rows
 from mesos_actor.apps.cli.views.columns import resource_columns
 from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.features.job_client.shell.policy_text import format_amounts, parse_amounts, parse_weight
+from mesos_actor.features.teams.policy_text import format_amounts, parse_amounts, parse_weight
 from mesos_actor.protocol.ids import Role, role_error
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas

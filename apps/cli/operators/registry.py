@@ -22,12 +22,12 @@ from mesos_actor.apps.cli.output import Column, Row, age, fail, note, print_obje
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.registry import RECORD_KINDS, ClusterRecord, FrameworkRecord, SecretRecord
 from mesos_actor.protocol.resources.text import amount_text
-from mesos_actor.raft.accounts import Accounts
 from mesos_actor.raft.backup import Backup, decode_backup, digest, encode_backup
+from mesos_actor.raft.rules.accounts import Accounts
+from mesos_actor.runtime.clients.registry_client import RegistryText, read_registry
 from mesos_actor.runtime.config_values import refused
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity
-from mesos_actor.runtime.registry_client import RegistryText, read_registry
 from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, STORE_FILE
 from mesos_actor.transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
 

@@ -10,16 +10,16 @@ from typer import Argument
 from mesos_actor.actors.master_parts.problems.problem import named
 from mesos_actor.apps.cli.options import CLUSTER, AsJson
 from mesos_actor.apps.cli.output import Column, Row, fail, note, print_rows
-from mesos_actor.features.jobs.shell.names import agents_named
+from mesos_actor.features.job_client.shell.finding.names import agents_named
 from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.ids import Node, address, node_of
 from mesos_actor.protocol.messages.reload import ReloadSettings
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.registry_client import describe
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.fan_out import fan_out
 from mesos_actor.runtime.progress import activity
-from mesos_actor.runtime.registry_client import describe
 
 COLUMNS = (
     Column("PROCESS", "process"),

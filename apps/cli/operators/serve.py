@@ -172,7 +172,7 @@ def start(**options: Any) -> None:
 
 def _become_daemon(options: dict[str, Any]) -> NoReturn:
     """Run the daemon in this process, which has many of its imports already. `stop` knows it by its command line."""
-    from mesos_actor.isolation.zygote import show_as
+    from mesos_actor.runtime.system.zygote import show_as
 
     sys.stdout.flush()
     sys.stderr.flush()

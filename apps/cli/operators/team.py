@@ -11,12 +11,11 @@ from mesos_actor.apps.cli.operators import invitations, keys
 from mesos_actor.apps.cli.operators.access import Force
 from mesos_actor.apps.cli.options import CLUSTER, SecureConnection, Subcommands
 from mesos_actor.apps.cli.output import fail, note
-from mesos_actor.features.job_client.shell.access_warnings import (
-    find_orphans,
+from mesos_actor.features.job_client.shell.orphans import find_orphans
+from mesos_actor.features.teams.shell.access_warnings import (
     require_consent,
 )
-from mesos_actor.features.job_client.shell.team_file import format_teams
-from mesos_actor.features.job_client.shell.teams import (
+from mesos_actor.features.teams.shell.teams import (
     add_member,
     ask_key_holders,
     ask_revocable_people,
@@ -24,6 +23,7 @@ from mesos_actor.features.job_client.shell.teams import (
     teams_request,
     with_rules,
 )
+from mesos_actor.features.teams.team_file import format_teams
 from mesos_actor.protocol.access import Access, people_in
 from mesos_actor.protocol.new_teams import is_own_team
 from mesos_actor.protocol.suggestions import command

@@ -12,7 +12,7 @@ from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
 from mesos_actor.apps.cli.output import Column, fail, note, print_rows
 from mesos_actor.apps.terminal.cells import Quantity
 from mesos_actor.apps.terminal.listing import listing
-from mesos_actor.features.job_client.shell.policy_text import parse_limit_ms
+from mesos_actor.features.teams.policy_text import parse_limit_ms
 from mesos_actor.protocol.durations import exact_text
 from mesos_actor.protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit, UpdateTimeLimit
 from mesos_actor.runtime.connection import Connection, new_id

@@ -11,7 +11,7 @@ from typer import Argument, Option
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, FileRole
 from mesos_actor.apps.cli.output import print_applied
-from mesos_actor.features.job_client.shell.applying import apply_file, read_source
+from mesos_actor.features.job_client.shell.submitting.applying import apply_file, read_source
 from mesos_actor.runtime.connection import Connection
 
 

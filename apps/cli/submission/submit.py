@@ -25,15 +25,15 @@ from mesos_actor.apps.cli.submission.task_options import (
     without_spec_location,
 )
 from mesos_actor.apps.cli.submission.unread_input import refuse_unread_input
-from mesos_actor.features.job_client.shell import advice
-from mesos_actor.features.job_client.shell.batches import (
+from mesos_actor.features.job_client.shell.admitting import advice
+from mesos_actor.features.job_client.shell.sending.local_files import checked_batch, with_local_files
+from mesos_actor.features.job_client.shell.submitting.batches import (
     Conditions,
     Draft,
     draft_of_source,
     start_batch,
     with_conditions,
 )
-from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.connection import Connection
 
@@ -44,8 +44,8 @@ def _draft_of_options(given: GivenOptions, words: list[str]) -> Draft:
 
 
 def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, word: str, whole: Draft | None) -> Draft:
-    from mesos_actor.features.job_client.shell.reruns import draft_of_rerun
-    from mesos_actor.features.jobs.shell.names import find_job
+    from mesos_actor.features.job_client.shell.finding.names import find_job
+    from mesos_actor.features.job_client.shell.submitting.reruns import draft_of_rerun
 
     changes = whole or changed_fields(line, given)
     indexes = given.keywords["indexes"] if is_typed(line, "indexes") else None
@@ -66,7 +66,7 @@ def _draft_of_file(cluster: Connection, line: Context, given: GivenOptions, name
             return _draft_of_options(partial(given, each=True), [ITEMS, *command_lines(text)])
         refuse_task_options(line, given, is_rerun=is_rerun)
 
-    from mesos_actor.features.job_client.shell.job_file import JobFile
+    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 
     return draft_of_source(cluster, JobFile(Path(name), text), given.keywords["role"], is_rerun=is_rerun)
 

@@ -17,7 +17,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import plain_name
 
 if TYPE_CHECKING:
-    from mesos_actor.features.job_client.shell.own_shell import OwnShell
+    from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell
 
 ITEMS = ":::"
 """The separator on a command line after which each word is an item, as in GNU parallel."""
@@ -135,7 +135,7 @@ def passed_names(given: GivenOptions) -> list[str]:
     """Return the names of the user's variables that the options pass on."""
     names = [text for text in given.keywords["env"] or () if "=" not in text]
     if given.keywords["env_all"]:
-        from mesos_actor.features.job_client.shell.own_variables import ALL
+        from mesos_actor.features.job_client.shell.admitting.own_variables import ALL
 
         names.append(ALL)
     return names
@@ -143,7 +143,7 @@ def passed_names(given: GivenOptions) -> list[str]:
 
 def shell_of(given: GivenOptions, batch: dict[str, Any]) -> OwnShell | None:
     """Return what a typed command takes along from the user's shell; None if it is to be self-contained."""
-    from mesos_actor.features.job_client.shell.own_shell import describe_shell
+    from mesos_actor.features.job_client.shell.admitting.own_shell import describe_shell
 
     (group,) = batch["task"]
     if given.keywords["no_env"] or group.get("container", {}).get("image"):
@@ -433,7 +433,7 @@ def batch_from_options(
     ] = None,
 ) -> dict[str, Any]:
     """Build a batch with one group, in the format of a spec file."""
-    from mesos_actor.features.job_client.shell.configuration import literal_words
+    from mesos_actor.features.job_client.shell.admitting.configuration import literal_words
     from mesos_actor.protocol.validation.limit_text import limit_pairs
     from mesos_actor.protocol.variables import as_typed
 

@@ -14,7 +14,7 @@ from mesos_actor.apps.cli.output import note
 from mesos_actor.features.commands.results import CommandLocation
 from mesos_actor.features.commands.runs import Chunk
 from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.runtime.agent_client import read_task
+from mesos_actor.runtime.clients.agent_client import read_task
 from mesos_actor.runtime.connection import Connection
 
 ATTACH_AGAIN_S = 1.0

@@ -18,9 +18,8 @@ from mesos_actor.apps.cli.views.queue_view import queue_text, starts_in
 from mesos_actor.apps.terminal.cells import age, amount, cpu_time, duration, size
 from mesos_actor.apps.terminal.style import Style
 from mesos_actor.apps.terminal.table import WIDE, Column, View
-from mesos_actor.features.jobs.report.interruptions import count_interruptions, interruptions_text
-from mesos_actor.features.jobs.shell.lookup import attempts_of, id_lists, label, read_history, runs_of
-from mesos_actor.features.jobs.shell.tasks import (
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, id_lists, label, read_history, runs_of
+from mesos_actor.features.job_client.shell.finding.tasks import (
     JobTarget,
     chosen_tasks,
     is_live,
@@ -28,6 +27,7 @@ from mesos_actor.features.jobs.shell.tasks import (
     newest_tasks,
     read_hosts,
 )
+from mesos_actor.features.jobs.report.interruptions import count_interruptions, interruptions_text
 from mesos_actor.features.jobs.summary import (
     CRON_LABEL,
     count_waiting,
@@ -176,7 +176,7 @@ async def describe_task(client: Client, target: JobTarget) -> Description:
 
 async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobReport]:
     """Return the job's report, and what `show` adds to it: the present use, the addresses, and the files."""
-    from mesos_actor.features.jobs.shell.report import read_report
+    from mesos_actor.features.job_client.shell.finding.report import read_report
 
     report = await read_report(client, job)
     if kind_of(job) == "cron":
@@ -206,7 +206,7 @@ async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobRep
 async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Sequence[TaskRow] = ()) -> Description:
     """Describe a job with its tasks. Of the `older` tasks, only the files count."""
     from mesos_actor.features.curves.shell.reading import choose_drawn, read_curves
-    from mesos_actor.features.job_client.shell.kept_files import describe_files
+    from mesos_actor.features.job_client.shell.outputs.kept_files import describe_files
 
     (listed,) = await with_history(client, [job])
     description: Description = {"job": listed, "tasks": tasks, "addresses": []}
@@ -263,7 +263,7 @@ async def _add_lost_results(client: Client, description: Description, attempts: 
     from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 
     if OUTPUT_LABEL in description["job"]["labels"]:
-        from mesos_actor.features.job_client.shell.output_files import lost_instances
+        from mesos_actor.features.job_client.shell.outputs.output_files import lost_instances
 
         with contextlib.suppress(InvalidInput):  # not everybody who sees a job may read its files
             lost = await lost_instances(client, attempts)
@@ -341,7 +341,7 @@ def _killed_processes(tasks: Sequence[TaskRow]) -> str:
 
 
 def _file_fields(files: KeptFiles) -> dict[str, str]:
-    from mesos_actor.runtime.removal_text import utc_text
+    from mesos_actor.runtime.clients.removal_text import utc_text
 
     fields = {}
     if "kept_until_us" in files:

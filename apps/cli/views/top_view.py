@@ -16,8 +16,8 @@ from mesos_actor.apps.terminal.style import PLAIN, YELLOW, Style
 from mesos_actor.apps.terminal.table import Column, View
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import id_number
-from mesos_actor.runtime import agent_client
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients import agent_client
 from mesos_actor.runtime.fan_out import fan_out
 from mesos_actor.runtime.loop_signals import loop_signals
 from mesos_actor.runtime.progress import activity

@@ -37,7 +37,7 @@ from mesos_actor.features.calls.shell.pickling import (
 )
 from mesos_actor.features.calls.shell.results import RemoteError, RemoteTraceback, WorkerLost
 from mesos_actor.features.calls.shell.wire import RESULTS, WorkerSettings
-from mesos_actor.features.job_client.shell.programs import TIMEOUT_S, ProgramJob
+from mesos_actor.features.job_client.shell.admitting.programs import TIMEOUT_S, ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
 from mesos_actor.features.jobs.specs.front_ends import CALLS
 from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed

@@ -51,7 +51,7 @@ from mesos_actor.features.workers.shell.outbox import own_boot_id
 from mesos_actor.features.workers.shell.unpickling import map_file
 from mesos_actor.features.workers.values import Handle, Part
 from mesos_actor.protocol.errors import LocalError
-from mesos_actor.runtime.client_thread import ClientThread
+from mesos_actor.runtime.clients.client_thread import ClientThread
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop_signals import ends_by_interrupt
 

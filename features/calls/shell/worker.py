@@ -55,14 +55,14 @@ from mesos_actor.features.workers.shell.store import HostStore
 from mesos_actor.features.workers.shell.unpacking import unpack_modules
 from mesos_actor.features.workers.values import Answer, Manifest, Question, Read
 from mesos_actor.isolation.launcher.process_tree import boot_id
-from mesos_actor.isolation.memory_use import read_process_memory
-from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, TaskId
 from mesos_actor.protocol.messages.values import Statistics, Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.runtime.credentials import secrets_with_key
 from mesos_actor.runtime.session import run_executor
+from mesos_actor.runtime.system.memory_use import read_process_memory
+from mesos_actor.runtime.system.portable_calls import pidfd_open
 from mesos_actor.transport.lane import MAX_READER_FRAMES, LaneDialer, ReadableLaneListener
 from mesos_actor.transport.routing.routes import Routes
 

@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from mesos_actor.features.commands.results import CommandState
-from mesos_actor.features.job_client.shell.programs import TIMEOUT_S
+from mesos_actor.features.job_client.shell.admitting.programs import TIMEOUT_S
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import FrameworkId, TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.runtime.agent_client import read_task, send_signal
 from mesos_actor.runtime.client import Client, new_id
-from mesos_actor.runtime.client_thread import promise
+from mesos_actor.runtime.clients.agent_client import read_task, send_signal
+from mesos_actor.runtime.clients.client_thread import promise
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.credentials import Masters, credentials
 

@@ -34,9 +34,9 @@ from mesos_actor.protocol.messages.exec_sessions import (
     Window,
     WriteExec,
 )
-from mesos_actor.runtime.agent_client import result_of
 from mesos_actor.runtime.client import Client, new_id
-from mesos_actor.runtime.pipeline import Pipeline
+from mesos_actor.runtime.clients.agent_client import result_of
+from mesos_actor.runtime.clients.pipeline import Pipeline
 
 T = TypeVar("T")
 Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec

@@ -22,8 +22,8 @@ from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES, ControlExec
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.values import NamedPort
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.runtime.agent_client import agent_of, read_task, result_of
 from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.clients.agent_client import agent_of, read_task, result_of
 from mesos_actor.runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from mesos_actor.features.jobs.specs.jobs import TaskSpec
 from mesos_actor.protocol.errors import InvalidInput, NotFound, Unavailable
 from mesos_actor.protocol.messages.containers import STREAMS
 from mesos_actor.protocol.messages.values import Command
-from mesos_actor.runtime.agent_client import check_path
-from mesos_actor.runtime.client_thread import promise
+from mesos_actor.runtime.clients.agent_client import check_path
+from mesos_actor.runtime.clients.client_thread import promise
 
 MAX_PATH_CHARS = 1_000
 """Limit on the length of the path that `CommandHandle.output` takes."""

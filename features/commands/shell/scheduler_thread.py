@@ -16,7 +16,7 @@ from mesos_actor.features.commands.runs import CommandRun
 from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Detach, Request
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import FrameworkId
-from mesos_actor.runtime.client_thread import ClientThread, promise
+from mesos_actor.runtime.clients.client_thread import ClientThread, promise
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop_signals import ends_by_interrupt
 

@@ -13,8 +13,8 @@ from mesos_actor.protocol.curves import Curve
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.containers import CURVE
 from mesos_actor.protocol.task_state import TERMINAL
-from mesos_actor.runtime.agent_client import SandboxClient
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.agent_client import SandboxClient
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow

@@ -19,7 +19,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 from opentelemetry.sdk.trace.id_generator import IdGenerator
 
 from mesos_actor._version import __version__
-from mesos_actor.features.history.shell.spans import spans, trace_id
+from mesos_actor.features.history.spans import spans, trace_id
 from mesos_actor.protocol.messages.history import TaskHistory
 
 MAX_QUEUED_SPANS = 20_000

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, label, runs_of
 from mesos_actor.features.job_client.shell.jobs import instruct
 from mesos_actor.features.job_client.shell.waiting import when_over
-from mesos_actor.features.jobs.shell.lookup import attempts_of, label, runs_of
 from mesos_actor.features.jobs.summary import has_ended, kind_of
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, NotFound, Unavailable

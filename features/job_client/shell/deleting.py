@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from mesos_actor.actors.master_parts.problems.problem import command, named
-from mesos_actor.features.jobs.shell.lookup import attempts_of
-from mesos_actor.features.jobs.shell.names import find_job
-from mesos_actor.features.jobs.shell.tasks import JobTarget, read_hosts, tasks_of_attempt
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of
+from mesos_actor.features.job_client.shell.finding.names import find_job
+from mesos_actor.features.job_client.shell.finding.tasks import JobTarget, read_hosts, tasks_of_attempt
 from mesos_actor.features.jobs.summary import is_over
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound
 from mesos_actor.protocol.ids import AgentId, FrameworkId, id_number

@@ -11,25 +11,25 @@ from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Literal, TypeVar, Unpack, cast
 
-from mesos_actor.features.job_client.shell.applying import apply_file, read_source
-from mesos_actor.features.job_client.shell.batches import (
+from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
+from mesos_actor.features.job_client.shell.finding.names import find_job, find_numbered_job, resolve
+from mesos_actor.features.job_client.shell.finding.report import read_report
+from mesos_actor.features.job_client.shell.finding.tasks import JobTarget
+from mesos_actor.features.job_client.shell.outputs.logs import LogReader
+from mesos_actor.features.job_client.shell.outputs.results import copy_from_job
+from mesos_actor.features.job_client.shell.sending.local_files import checked_batch, with_local_files
+from mesos_actor.features.job_client.shell.submitting.applying import apply_file, read_source
+from mesos_actor.features.job_client.shell.submitting.batches import (
     Conditions,
     Draft,
     draft_of_source,
     start_batch,
     with_conditions,
 )
-from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
-from mesos_actor.features.job_client.shell.job_file import JobFile
-from mesos_actor.features.job_client.shell.local_files import checked_batch, with_local_files
-from mesos_actor.features.job_client.shell.logs import LogReader
-from mesos_actor.features.job_client.shell.reruns import draft_of_rerun
-from mesos_actor.features.job_client.shell.results import copy_from_job
+from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+from mesos_actor.features.job_client.shell.submitting.reruns import draft_of_rerun
 from mesos_actor.features.job_client.shell.waiting import first_look, wait_for_jobs
 from mesos_actor.features.jobs.report.record import JobReport
-from mesos_actor.features.jobs.shell.names import find_job, find_numbered_job, resolve
-from mesos_actor.features.jobs.shell.report import read_report
-from mesos_actor.features.jobs.shell.tasks import JobTarget
 from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, group_name, program_name
 from mesos_actor.features.jobs.specs.front_ends import BATCH
 from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed, batch_of, check_options, errors_by_option

@@ -168,7 +168,7 @@ def instruct(cluster: Connection, framework_id: str, instruction: msgspec.Struct
 
 
 async def _instruct(opened: client.Client, framework_id: str, instruction: msgspec.Struct) -> JsonObject:
-    from mesos_actor.features.jobs.shell import job_requests
+    from mesos_actor.features.job_client.shell import job_requests
 
     data = await job_requests.instruct(opened, framework_id, instruction)
     try:
@@ -211,6 +211,6 @@ async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
 
 def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return the submission and the scheduler's records of a job. Raises InvalidInput, Unavailable."""
-    from mesos_actor.features.jobs.shell.lookup import read_log
+    from mesos_actor.features.job_client.shell.finding.lookup import read_log
 
     return cluster.ask(lambda opened: read_log(opened, framework_id))

@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from mesos_actor.features.jobs.shell.lookup import attempts_of, latest_run, without_skipped
-from mesos_actor.features.jobs.shell.names import find_job
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, latest_run, without_skipped
+from mesos_actor.features.job_client.shell.finding.names import find_job
 from mesos_actor.features.jobs.summary import away_s, away_text, is_over
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
@@ -134,6 +134,6 @@ class _JobWatcher:
     def _fetch(self, cluster: Connection, attempts: list[JobRow]) -> bool:
         if not any(OUTPUT_LABEL in attempt["labels"] for attempt in attempts):
             return True
-        from mesos_actor.features.job_client.shell.output_files import fetch
+        from mesos_actor.features.job_client.shell.outputs.output_files import fetch
 
         return cluster.call(partial(fetch, attempts=attempts, output_dir=self._output_dir))

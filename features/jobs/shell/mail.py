@@ -7,13 +7,13 @@ import subprocess
 from collections.abc import Mapping
 from functools import partial
 
-from mesos_actor.isolation.pipeline.threads import Threads
 from mesos_actor.protocol.ids import Address, Principal, id_number
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.jobs import SendNotice
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.task_state import state_of_outcome
+from mesos_actor.runtime.system.threads import Threads
 
 ACCEPTS: Mapping[type[Message], Sender] = {SendNotice: Sender.PORT}
 """The messages that the port accepts, and who may send each."""

@@ -1,7 +1,7 @@
 """The `schedulers` port of a master: starts and kills scheduler processes, each with a temporary key of its principal.
 
-A process is forked from a zygote (isolation/zygote.py), and reads its settings from its connection to the master. It is
-killed when that closes, and its exit status arrives there.
+A process is forked from a zygote (runtime/system/zygote.py), and reads its settings from its connection to the master.
+It is killed when that closes, and its exit status arrives there.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from typing import NamedTuple
 import msgspec
 import zmq
 
-from mesos_actor.isolation.zygote import request_fork
 from mesos_actor.protocol.ids import Address, Principal, address, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.logs import LogStyle
+from mesos_actor.runtime.system.zygote import request_fork
 from mesos_actor.transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartSchedulers, StopSchedulers), Sender.PORT)

@@ -19,9 +19,9 @@ import msgspec
 
 from mesos_actor.features.curves.shell.reading import choose_drawn, read_curves
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
-from mesos_actor.features.jobs.shell.lookup import attempts_of, latest_run
-from mesos_actor.features.jobs.shell.report import ReadRights, read_report
-from mesos_actor.features.jobs.shell.tasks import JobTarget, tasks_of_attempt
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, latest_run
+from mesos_actor.features.job_client.shell.finding.report import ReadRights, read_report
+from mesos_actor.features.job_client.shell.finding.tasks import JobTarget, tasks_of_attempt
 from mesos_actor.features.page.budget import Budget
 from mesos_actor.features.page.lookups import info_of, on_behalf
 from mesos_actor.features.page.visibility import Visibility

@@ -19,8 +19,8 @@ from typing import NoReturn
 from mesos_actor.features.pmi.shell.endpoints import Endpoints
 from mesos_actor.features.pmi.world import World
 from mesos_actor.isolation.launcher.spawn import execute
-from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 from mesos_actor.protocol import environment
+from mesos_actor.runtime.system.portable_calls import pidfd_open, pidfd_send_signal
 
 TERM_AFTER_S = 5
 """The delay from an abort to the SIGTERM for the rank's command. Usually the gang is stopped before, and so its report

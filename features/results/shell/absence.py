@@ -9,7 +9,7 @@ from mesos_actor.features.results.shell.changes import Change
 from mesos_actor.features.results.upload import UNLISTED
 from mesos_actor.protocol.messages.containers import REMOVED, FileList
 from mesos_actor.protocol.messages.values import DirectoryEntry
-from mesos_actor.runtime.removal_text import DELETED, utc_text
+from mesos_actor.runtime.clients.removal_text import DELETED, utc_text
 
 BEHIND_LINK = "it is or lies behind a symbolic link, whose target is saved only under its own name"
 """The error for a path that leads through a link."""

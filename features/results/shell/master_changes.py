@@ -10,7 +10,7 @@ from mesos_actor.protocol.ids import Node, address
 from mesos_actor.protocol.messages.results import CopyProgress, CopyResults
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client, new_id
-from mesos_actor.runtime.registry_client import LOOK_AGAIN_S, describe, leader_of, silent_leader_text
+from mesos_actor.runtime.clients.registry_client import LOOK_AGAIN_S, describe, leader_of, silent_leader_text
 
 COPYING = "copying saved results"
 """The step that is shown meanwhile."""

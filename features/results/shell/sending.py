@@ -107,7 +107,7 @@ async def _upload(client: Client, role: str, name: WorkdirName, archive: IO[byte
 
 async def _send_to_leader(client: Client, pieces: Iterator[SendWorkdir]) -> AsyncIterator[int]:
     """Yield the size of each piece that is stored, in order, until one is lost."""
-    from mesos_actor.runtime.pipeline import Pipeline
+    from mesos_actor.runtime.clients.pipeline import Pipeline
 
     leader = client.known_leader
     flow = client.uploads.of(leader, STORE_WINDOW_BYTES)

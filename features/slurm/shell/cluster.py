@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from mesos_actor.features.jobs.shell import job_requests
+from mesos_actor.features.job_client.shell import job_requests
 from mesos_actor.features.jobs.summary import has_ended, instance_of
 from mesos_actor.features.slurm.allocation import REQUEST
 from mesos_actor.features.slurm.hosts import Host, hosts_of, hosts_to_come, kinds_of
@@ -117,7 +117,7 @@ async def ask_time_limit_s(
     """Return the time limit of a new job in `role`, or of the job `framework_id`. None asks for the default. Raises
     InvalidInput if it is too long."""
     # Imported here, because `squeue` would pay for defining the messages of all requests.
-    from mesos_actor.features.jobs.shell.time_limits import ask_time_limit
+    from mesos_actor.features.job_client.shell.admitting.time_limits import ask_time_limit
     from mesos_actor.protocol.messages.clients import Needs, TimeRequest
     from mesos_actor.protocol.resources.bundle import Resources
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.features.jobs.shell import job_requests
-from mesos_actor.features.jobs.shell.lookup import read_log
+from mesos_actor.features.job_client.shell import job_requests
+from mesos_actor.features.job_client.shell.finding.lookup import read_log
 from mesos_actor.features.slurm.listing import ListingEntry, SlurmJobRow
 from mesos_actor.features.slurm.reopening import continuation_of, continued_records
 from mesos_actor.features.slurm.scheduler import SlurmJob

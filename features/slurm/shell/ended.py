@@ -7,7 +7,12 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from mesos_actor.features.jobs.shell.lookup import describe_horizon, explain_forgotten, id_lists, read_forgotten
+from mesos_actor.features.job_client.shell.finding.lookup import (
+    describe_horizon,
+    explain_forgotten,
+    id_lists,
+    read_forgotten,
+)
 from mesos_actor.features.slurm.listing import ENDED_QUERY, JobId, SlurmJobRow, jobs_of, newest_of
 from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.ids import id_number

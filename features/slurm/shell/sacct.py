@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from mesos_actor.features.jobs.shell.lookup import id_lists
+from mesos_actor.features.job_client.shell.finding.lookup import id_lists
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME
 from mesos_actor.features.slurm.hosts import natural
 from mesos_actor.features.slurm.known_options.fields import SACCT_EMPTY

@@ -27,8 +27,8 @@ from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import CANCELLED
-from mesos_actor.runtime.agent_client import agent_of, result_of
 from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.clients.agent_client import agent_of, result_of
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
-from mesos_actor.features.jobs.shell.job_requests import move_to_top
+from mesos_actor.features.job_client.shell.job_requests import move_to_top
 from mesos_actor.features.slurm import hostlist
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME
 from mesos_actor.features.slurm.hosts import Host, natural, partitions_of

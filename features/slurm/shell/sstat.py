@@ -17,8 +17,8 @@ from mesos_actor.features.slurm.shell.steps.connections import node_command
 from mesos_actor.features.slurm.shell.steps.records import BATCH, JobStep, StepId, parse_step_ids, read_running_steps
 from mesos_actor.features.slurm.shell.steps.requests import find_tasks, read_output
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
-from mesos_actor.runtime.agent_client import agent_of, read_usage
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.agent_client import agent_of, read_usage
 from mesos_actor.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:

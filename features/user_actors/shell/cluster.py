@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from mesos_actor.actors.callbacks import StopRequest
-from mesos_actor.features.job_client.shell.programs import ProgramJob
+from mesos_actor.features.job_client.shell.admitting.programs import ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
 from mesos_actor.features.jobs.specs.front_ends import ACTORS
 from mesos_actor.features.jobs.specs.jobs import TaskSpec

@@ -22,7 +22,7 @@ from mesos_actor.features.user_actors.shell.threads import make_array
 from mesos_actor.features.workers.shell.outbox import OUTBOX
 from mesos_actor.features.workers.values import Handle
 from mesos_actor.protocol.errors import LocalError, MesosActorError
-from mesos_actor.runtime.client_thread import ClientThread
+from mesos_actor.runtime.clients.client_thread import ClientThread
 from mesos_actor.runtime.logs import Log, ProgramLog
 from mesos_actor.runtime.loop_signals import ends_by_interrupt
 

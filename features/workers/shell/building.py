@@ -24,8 +24,13 @@ from pathlib import Path
 import webencodings
 
 from mesos_actor.actors.executor import Executor
-from mesos_actor.features.job_client.shell.mirrors import Mirror, find_mirror, hide_passwords
-from mesos_actor.features.job_client.shell.requirements import PYLOCK, names_file, split_off_pypi, unpack_requirements
+from mesos_actor.features.job_client.shell.sending.mirrors import Mirror, find_mirror, hide_passwords
+from mesos_actor.features.job_client.shell.sending.requirements import (
+    PYLOCK,
+    names_file,
+    split_off_pypi,
+    unpack_requirements,
+)
 from mesos_actor.features.workers.environment import BUILDING, REQUIREMENTS_FILE, Environment
 from mesos_actor.features.workers.shell.caches import (
     DESCRIPTION_FILE,

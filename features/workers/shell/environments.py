@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from mesos_actor.features.job_client.shell.requirements import OURS, Requirements, requirements_of
+from mesos_actor.features.job_client.shell.sending.requirements import OURS, Requirements, requirements_of
 from mesos_actor.features.workers.environment import REQUIREMENTS_FILE, Environment
 from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE, VERSION, fingerprint
 from mesos_actor.features.workers.shell.modules import target_records

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from mesos_actor.features.workers.shell.eviction import UV_CACHE, locked, remove_uv_cache
-from mesos_actor.isolation.confinement.syscalls import sync_file_system
 from mesos_actor.isolation.launcher.process_tree import boot_id
+from mesos_actor.runtime.system.syscalls import sync_file_system
 
 
 @contextlib.contextmanager

@@ -22,8 +22,8 @@ AREAS = {
     " actors/agent_parts/agent_access.py actors/master_parts/access/authorizer.py"
     " actors/master_parts/access/visibility.py",
     "registry": (
-        "raft/registry_state.py raft/state_machine.py raft/rules/command_rules.py "
-        "raft/rules/key_rules.py raft/accounts.py raft/disk_status.py"
+        "raft/rules/registry_state.py raft/state_machine.py raft/rules/command_rules.py "
+        "raft/rules/key_rules.py raft/rules/accounts.py raft/disk_status.py"
     ),
     "stores": "runtime/store.py runtime/commits.py runtime/storage/checksummed.py runtime/storage/high_water.py"
     " raft/log.py raft/segment.py raft/snapshot.py",

@@ -15,8 +15,8 @@ from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.agents import AskKnownPorts, KnownPorts
 from mesos_actor.protocol.messages.clients import MarkAgentGone
 from mesos_actor.protocol.messages.registry import SetGivenPorts
-from mesos_actor.raft import registry_state
-from mesos_actor.raft.registry_records import Applied, NotApplied
+from mesos_actor.raft.rules import registry_state
+from mesos_actor.raft.rules.registry_records import Applied, NotApplied
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import instruct, rows, submit

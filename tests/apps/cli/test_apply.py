@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
-from mesos_actor.features.job_client.shell import applying, batches, cron_jobs, jobs, services, teams
-from mesos_actor.features.job_client.shell.file_kinds import FileKind, kind_of_file
+from mesos_actor.features.job_client.file_kinds import FileKind, kind_of_file
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.job_client.shell.submitting import applying, batches, cron_jobs, services
 
 BATCH = 'name = "b"\n[[task]]\nname = "t"\nshell = "true"\n'
 FILES = {
@@ -46,7 +47,7 @@ def applied(monkeypatch: pytest.MonkeyPatch) -> list[tuple[FileKind, list[Any]]]
     monkeypatch.setattr(batches, "apply_batch", recorder(FileKind.BATCH))
     monkeypatch.setattr(cron_jobs, "apply_cron_job", recorder(FileKind.CRON_JOB))
     monkeypatch.setattr(applying, "apply_pool", recorder(FileKind.POOL))
-    monkeypatch.setattr(teams, "apply_teams", recorder(FileKind.TEAMS))
+    monkeypatch.setattr(applying, "apply_team_file", recorder(FileKind.TEAMS))
     return calls
 
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from mesos_actor.features.commands.shell.exec_session import DetachKeys, write_output
-from mesos_actor.features.jobs.shell.job_requests import signal_number
+from mesos_actor.features.job_client.shell.job_requests import signal_number
 from mesos_actor.protocol.errors import InvalidInput
 
 

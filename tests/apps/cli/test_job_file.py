@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
-from mesos_actor.features.job_client.shell.job_file import JobFile
+from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.jobs.specs.conversion import noun
 from mesos_actor.protocol.errors import InvalidInput
 from scripts.generate.pages.job_files import Key

@@ -52,8 +52,8 @@ from mesos_actor.protocol.releases import THIS
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import offline
 from mesos_actor.raft.backup import Backup, decode_backup, digest, encode_backup
-from mesos_actor.runtime import registry_client
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients import registry_client
 from mesos_actor.runtime.connection import Connection
 
 NAMES = ("h1:5050", "h2:5050", "h3:5050")

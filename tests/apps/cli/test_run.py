@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli.exit_status import Exit
-from mesos_actor.apps.cli.submission.run import Foreground
+from mesos_actor.apps.cli.submission.foreground import Foreground
 from mesos_actor.features.commands import instances
 from mesos_actor.features.commands.instances import INTERRUPT, MAX_FOLLOWED
 from mesos_actor.features.jobs.specs.jobs import batch_spec

@@ -16,12 +16,12 @@ from mesos_actor.apps.cli import app, services
 from mesos_actor.apps.cli.operators import access
 from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.services import SERVICES
-from mesos_actor.features.job_client.shell import advice, jobs
-from mesos_actor.features.job_client.shell import services as service_files
-from mesos_actor.features.job_client.shell.access_warnings import SHARED_USER
-from mesos_actor.features.job_client.shell.rollouts import why_blocked
-from mesos_actor.features.jobs.shell import job_requests
+from mesos_actor.features.job_client.shell import job_requests, jobs
+from mesos_actor.features.job_client.shell.admitting import advice
+from mesos_actor.features.job_client.shell.submitting import services as service_files
+from mesos_actor.features.job_client.shell.submitting.rollouts import why_blocked
 from mesos_actor.features.jobs.specs.services import service_spec
+from mesos_actor.features.teams.shell.access_warnings import SHARED_USER
 from mesos_actor.protocol.errors import MesosActorError, Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult

@@ -18,7 +18,8 @@ from mesos_actor.apps.cli.submission.task_options import (
     item_lines,
     split_items,
 )
-from mesos_actor.features.job_client.shell import admission, advice, jobs
+from mesos_actor.features.job_client.shell import jobs
+from mesos_actor.features.job_client.shell.admitting import admission, advice
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput

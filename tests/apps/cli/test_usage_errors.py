@@ -92,7 +92,7 @@ def test_the_installed_command_and_the_module_are_the_same() -> None:
 
 def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytest.MonkeyPatch) -> None:
     from mesos_actor.apps.cli.submission import run as run_module
-    from mesos_actor.features.job_client.shell import admission
+    from mesos_actor.features.job_client.shell.admitting import admission
     from mesos_actor.features.jobs.specs.jobs import BatchSpec
 
     specs: list[BatchSpec] = []

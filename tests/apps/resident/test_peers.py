@@ -18,7 +18,8 @@ AS_A_TASK = ("setpriv", "--no-new-privs")
 """Everybody here has no_new_privs, so that Landlock or a filter is the only difference."""
 WITH_A_FILTER = """
 import os, struct, sys
-from mesos_actor.isolation.confinement import seccomp, syscalls
+from mesos_actor.isolation.confinement import seccomp
+from mesos_actor.runtime.system import syscalls
 syscalls.set_seccomp_filter(struct.pack("HBBI", 6, 0, 0, seccomp.ALLOW))
 os.execv(sys.argv[1], sys.argv[1:])
 """
@@ -96,7 +97,7 @@ def test_only_a_peer_with_the_same_privileges_gets_descriptors_and_variables(use
         ("env", "MESOS_CONTAINER_ID=another-task"),
         (
             *(sys.executable, "-c"),
-            "import os, sys; from mesos_actor.isolation.confinement.syscalls import SYS_KEYCTL, syscall;"
+            "import os, sys; from mesos_actor.runtime.system.syscalls import SYS_KEYCTL, syscall;"
             "syscall(SYS_KEYCTL, 1, 0); os.execv(sys.argv[1], sys.argv[1:])",  # joins a new session keyring
         ),
     ],

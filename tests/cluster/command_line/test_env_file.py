@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import mesos_actor
-from mesos_actor.features.job_client.shell import cluster_release
+from mesos_actor.features.job_client.shell.admitting import cluster_release
 from tests.cluster.members import invite
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.job_client.shell.image_pins import ImagePins
+from mesos_actor.features.job_client.shell.admitting.image_pins import ImagePins
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.isolation.images.blob import digest_of
 from tests.cluster.members import become_member

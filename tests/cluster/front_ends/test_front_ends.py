@@ -17,7 +17,7 @@ import pytest
 from mesos_actor import ClusterExecutor, InvalidInput
 from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
 from mesos_actor.features.commands.instances import MAX_FOLLOWED
-from mesos_actor.features.job_client.shell.programs import ProgramJob
+from mesos_actor.features.job_client.shell.admitting.programs import ProgramJob
 from mesos_actor.features.jobs.specs.front_ends import ACTORS
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import read_process

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from mesos_actor import InvalidInput, Jobs, MesosActorError
-from mesos_actor.features.job_client.shell.batches import start_batch
-from mesos_actor.features.job_client.shell.reruns import draft_of_rerun
+from mesos_actor.features.job_client.shell.submitting.batches import start_batch
+from mesos_actor.features.job_client.shell.submitting.reruns import draft_of_rerun
 from mesos_actor.runtime.connection import Connection
 from tests.cluster.real_cluster import LIMIT_S, Cluster
 

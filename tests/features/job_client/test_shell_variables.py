@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from mesos_actor.features.job_client.shell.own_shell import OwnShell, describe_shell, recall, remember
+from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell, describe_shell, recall, remember
 from mesos_actor.features.job_client.shell_variables import looks_like_credential
 from mesos_actor.protocol.passed_variables import SHELL
 

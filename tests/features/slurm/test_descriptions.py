@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from mesos_actor.actors.master_parts.access.authorizer import CONTROL_VERBS
-from mesos_actor.features.jobs.shell import job_requests
+from mesos_actor.features.job_client.shell import job_requests
 from mesos_actor.features.slurm.descriptions import changed_records
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import InvalidInput

@@ -146,7 +146,8 @@ def test_only_automounts_that_the_launch_does_not_trigger_are_warned_of() -> Non
 
 _MOUNT_TWICE_WITHOUT_ROOT = """
 import os, pathlib, tempfile
-from mesos_actor.isolation.confinement import mounts, namespaces, syscalls
+from mesos_actor.isolation.confinement import mounts, namespaces
+from mesos_actor.runtime.system import syscalls
 from mesos_actor.isolation.inside import remove_all
 os.setgid(65534)
 os.setuid(65534)

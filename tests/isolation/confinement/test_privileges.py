@@ -7,7 +7,8 @@ import sys
 
 WATCHED = """
 import resource
-from mesos_actor.isolation.confinement import privileges, syscalls
+from mesos_actor.isolation.confinement import privileges
+from mesos_actor.runtime.system import syscalls
 PR_GET_DUMPABLE = 3
 resource.setrlimit = lambda *_: print(syscalls.prctl(PR_GET_DUMPABLE, 0))
 become = privileges._become

@@ -14,10 +14,11 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.isolation.confinement import entry, syscalls
+from mesos_actor.isolation.confinement import entry
 from mesos_actor.isolation.confinement.wait_loops import INPUT
 from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, kill_descendants, stat_of
 from mesos_actor.isolation.spawn_errors import SpawnError
+from mesos_actor.runtime.system import syscalls
 from tests.cluster.real_cluster import until
 
 CHILD = """

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from mesos_actor.isolation.exec_sessions.session import _await_exit
-from mesos_actor.isolation.portable_calls import pidfd_open
+from mesos_actor.runtime.system.portable_calls import pidfd_open
 
 
 def test_the_command_that_a_closed_sessions_supervisor_waits_for_is_killed() -> None:

@@ -14,10 +14,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.network.host_address import ClusterAddress
 from mesos_actor.isolation.network.isolator import NetworkIsolator
 from mesos_actor.protocol.messages.values import PortMapping
+from mesos_actor.runtime.system import syscalls
 from tests.isolation.network.network_bench import KEY, A, Log, launch, of_team
 from tests.patience import PATIENCE_S
 

@@ -19,9 +19,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from mesos_actor.isolation.confinement.syscalls import COLLAPSE_RANGE, fallocate
 from mesos_actor.isolation.output import files as output_files
 from mesos_actor.isolation.output.files import BLOCK_BYTES, CannotCut, OutputFiles, open_sandbox
+from mesos_actor.runtime.system.syscalls import COLLAPSE_RANGE, fallocate
 from tests.cluster.loop_disks import LoopDisk
 
 KIB = 1024

@@ -34,11 +34,11 @@ from mesos_actor.isolation.pipeline import download_process, fetch_context, fetc
 from mesos_actor.isolation.pipeline import helper_process as apart
 from mesos_actor.isolation.pipeline.fetch import Downloads, Sources, fetch
 from mesos_actor.isolation.pipeline.helper_process import FetchError, SourceAway
-from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Uri
 from mesos_actor.protocol.validation.uris import parse_uri
+from mesos_actor.runtime.system.portable_calls import memfd_create
 from tests.isolation.images.image_files import archive, link, member
 
 # Downloads from a real HTTP server on loopback, and their cache.

@@ -19,7 +19,6 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.launcher.process_tree import descendants_of
@@ -36,6 +35,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, Uri
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.runtime.system import syscalls
 from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.images.image_files import archive, link, member, write_layout
 from tests.isolation.privacy.colleagues import check_colleagues_are_apart

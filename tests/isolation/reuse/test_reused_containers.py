@@ -14,7 +14,6 @@ import psutil
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.isolation.confinement.syscalls import SYS_KEYCTL
 from mesos_actor.isolation.empty_sandboxes import remove_empty
 from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.inside import closed_after
@@ -34,6 +33,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
 )
 from mesos_actor.protocol.messages.values import ContainerSpec, Uri
+from mesos_actor.runtime.system.syscalls import SYS_KEYCTL
 from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.benches import orphans_end_is_told, wait_for_end
 from tests.isolation.reuse.reuse_bench import BUSYBOX, Job, control_launcher

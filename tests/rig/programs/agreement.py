@@ -8,8 +8,8 @@ from collections import Counter
 
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.raft.backup import decode_backup, digest
+from mesos_actor.runtime.clients.registry_client import describe, leader_of, read_registry
 from mesos_actor.runtime.connection import Connection
-from mesos_actor.runtime.registry_client import describe, leader_of, read_registry
 
 
 async def disagreement(cluster: Connection) -> str:

@@ -21,8 +21,8 @@ from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import WeightRecord
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.clients.registry_client import read_registry
 from mesos_actor.runtime.credentials import credentials
-from mesos_actor.runtime.registry_client import read_registry
 from mesos_actor.simulation.linearizability import Call, TooHard, contradiction
 
 TIMEOUT_S = 4.0

@@ -34,8 +34,9 @@ from mesos_actor.protocol.messages.scheduler import (
 )
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Launch, Task
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.raft import operator_requests, registry_state
+from mesos_actor.raft import operator_requests
 from mesos_actor.raft.backup import decode_backup
+from mesos_actor.raft.rules import registry_state
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.agent_parts.team_senders import SMALL, Sender

@@ -23,8 +23,8 @@ from mesos_actor.protocol.errors import MesosActorError, Unavailable
 from mesos_actor.protocol.messages.exec_sessions import BATCH_BYTES, Window
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.task_state import TERMINAL
-from mesos_actor.runtime.agent_client import read_task
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.agent_client import read_task
 from mesos_actor.runtime.loop_signals import loop_signals
 
 if TYPE_CHECKING:

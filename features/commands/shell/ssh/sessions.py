@@ -29,8 +29,8 @@ from mesos_actor.protocol.messages.exec_sessions import (
     Window,
 )
 from mesos_actor.protocol.messages.values import Command
-from mesos_actor.runtime.agent_client import agent_of
 from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.clients.agent_client import agent_of
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow

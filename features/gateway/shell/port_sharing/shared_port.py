@@ -19,9 +19,9 @@ from pathlib import Path
 from mesos_actor.features.gateway.shell.driver_marks import save_first_packets
 from mesos_actor.features.gateway.shell.port_sharing.accepted import GATEWAY_SOCKET, opened_directory
 from mesos_actor.features.gateway.shell.port_sharing.relay import shared_counters
-from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.own_python import own_python, with_packages
+from mesos_actor.runtime.system.portable_calls import memfd_create
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq_sockets import cannot_listen, limit_unsent
 

@@ -6,7 +6,7 @@ A keeper's socket stays in the folder until `srun` closes the link, so that its 
 
 from __future__ import annotations
 
-__lazy_modules__ = ["mesos_actor.isolation.portable_calls"]  # only a node needs it, and no command
+__lazy_modules__ = ["mesos_actor.runtime.system.portable_calls"]  # only a node needs it, and no command
 
 import contextlib
 import os
@@ -17,8 +17,8 @@ import time
 from collections.abc import Iterator
 
 from mesos_actor.features.slurm.shell import sandbox
-from mesos_actor.isolation.portable_calls import spawn_in_session
 from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.runtime.system.portable_calls import spawn_in_session
 
 NAME = "MESOS_ACTOR_SLURM_KEEPER"
 """The variable with the name of the keeper's socket."""

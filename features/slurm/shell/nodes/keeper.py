@@ -23,8 +23,8 @@ from mesos_actor.features.slurm.link import Frame, Kind, Link, Start
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.features.slurm.shell.nodes.bridge import NAME, PIECE_BYTES
 from mesos_actor.isolation.confinement.namespaces import close_from
-from mesos_actor.isolation.confinement.syscalls import PR_SET_CHILD_SUBREAPER, prctl
 from mesos_actor.isolation.launcher.process_tree import kill_descendants
+from mesos_actor.runtime.system.syscalls import PR_SET_CHILD_SUBREAPER, prctl
 
 START_PATIENCE_S = 60
 """How long a new keeper waits for its command. A keeper that has run nothing leaves no trace, so a late `srun` just

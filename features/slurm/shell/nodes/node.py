@@ -20,9 +20,9 @@ from mesos_actor.features.slurm.shell.nodes.bridge import Keepers
 from mesos_actor.features.slurm.shell.sandbox import FORWARDED, SHELL, STEPS
 from mesos_actor.isolation.launcher.output_note import find_private_directory, write_notes
 from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
-from mesos_actor.isolation.portable_calls import pidfd_open, spawn_in_session
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.runtime.system.portable_calls import pidfd_open, spawn_in_session
 
 ATTEND_WITHIN_S = 60
 """How long a job of `srun` waits for `srun` to begin its step. Then the job fails, since `srun` has died while the job

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, read
-from mesos_actor.isolation.memory_use import read_process_memory
+from mesos_actor.runtime.system.memory_use import read_process_memory
 
 STEP_NUMBER = "MESOS_ACTOR_SLURM_MEASURED"
 """The variable that holds the number of the step to measure."""

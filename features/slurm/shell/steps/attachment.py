@@ -29,8 +29,8 @@ from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.errors import MesosActorError, Unavailable
 from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.runtime.agent_client import read_task
 from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.clients.agent_client import read_task
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow

@@ -11,7 +11,7 @@ import pytest
 from mesos_actor.actors.master_parts.problems import obstacles
 from mesos_actor.actors.master_parts.problems.problem import command
 from mesos_actor.apps.cli.views.status_view import problem_lines
-from mesos_actor.features.job_client.shell.rollouts import why_blocked
+from mesos_actor.features.job_client.shell.submitting.rollouts import why_blocked
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.features.history.shell.export import exporting
-from mesos_actor.features.history.shell.spans import spans, trace_id
+from mesos_actor.features.history.spans import spans, trace_id
 from mesos_actor.features.history.usage import days_of
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.messages.history import DAY_US, TaskHistory

@@ -19,8 +19,8 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.jobs import ReadJob
 from mesos_actor.protocol.messages.registry import SetJobWait
 from mesos_actor.protocol.messages.scheduler import Decline, Teardown
-from mesos_actor.raft import registry_state
-from mesos_actor.raft.registry_records import NotApplied
+from mesos_actor.raft.rules import registry_state
+from mesos_actor.raft.rules.registry_records import NotApplied
 from mesos_actor.simulation.world.commands import run_of
 from mesos_actor.testing import InvariantViolation, Run, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, processes, rows, submission, submit

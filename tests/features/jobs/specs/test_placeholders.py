@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.job_client.shell.local_files import with_local_files
+from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
 from mesos_actor.protocol.errors import InvalidInput

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.job_client.shell.requirements import requirements_of
+from mesos_actor.features.job_client.shell.sending.requirements import requirements_of
 from mesos_actor.features.workers.shell import building, eviction
 from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE, directory_of
 from mesos_actor.features.workers.shell.environments import describe_environment

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.job_client.shell.local_files import with_local_files
+from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
 from mesos_actor.features.workers.shell import bootstrap, building
 from mesos_actor.features.workers.shell.caches import VERSION
 from mesos_actor.features.workers.shell.environments import describe_environment

@@ -1,0 +1,1 @@
+"""Admission: the steps that check and complete a job before the cluster gets it. Start at `admission`."""

@@ -1,0 +1,1 @@
+"""Brings a job's output to this host: logs, output files and other files of its sandboxes."""

@@ -1,0 +1,1 @@
+"""Teams as operators write them: the file of teams, and its quotas, weights and time limits."""

@@ -1,0 +1,53 @@
+"""The references in an `env_file` mean what they mean to a shell, or are refused."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.features.job_client.shell.admitting.env_files import read_env_files
+from mesos_actor.protocol.errors import InvalidInput
+
+
+def read(tmp_path: Path, *texts: str) -> dict[str, str]:
+    paths = [tmp_path / f"{number}.env" for number in range(len(texts))]
+    for path, text in zip(paths, texts, strict=True):
+        path.write_text(text)
+    return read_env_files(map(str, paths))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("OUT=${BASE}/out", "OUT=$BASE/out", 'OUT="$BASE and ${BASE}s"', "export OUT='${BASE} $OTHER $(x)'"),
+        *("OUT=${UNSET:-a/b}", "OUT=${EMPTY:-a}", "OUT=${BASE:-a}", "OUT=a${EMPTY}b", "OUT=5$", "OUT=$KEPT"),
+        "OUT=a\nOUT=$OUT:b",
+    ],
+)
+def test_a_reference_gives_what_a_shell_gives(tmp_path: Path, line: str) -> None:
+    first = "BASE=/data\nEMPTY=\nKEPT='$BASE'\n"
+    shell = subprocess.run(
+        ["/bin/sh", "-c", f'{first}{line}\nprintf %s "$OUT"'], env={}, capture_output=True, text=True
+    )
+
+    assert read(tmp_path, first + line)["OUT"] == read(tmp_path, first, line)["OUT"] == shell.stdout
+
+
+@pytest.mark.parametrize(
+    "value", ["pa$word", "${LATER}", "$MINE", "${MINE:-a}", "$(date)", "${A%.*}", "${B:-$A}", r'"\$A"', "${A"]
+)
+def test_a_reference_that_the_file_does_not_settle_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, value: str
+) -> None:
+    monkeypatch.setenv("MINE", "x")
+
+    with pytest.raises(InvalidInput, match=r"0\.env:3: OUT: .* single quotes") as refused:
+        read(tmp_path, f"A=1\n\nOUT={value}\nLATER=1\n")
+    assert "word" not in str(refused.value)
+
+
+def test_references_cannot_fill_the_memory(tmp_path: Path) -> None:
+    with pytest.raises(InvalidInput, match="add more than 2,097,152 characters"):
+        read(tmp_path, "A=1\n" + "A=$A$A\n" * 100)

@@ -1,0 +1,95 @@
+"""`logs --failed` reads the tasks that the report calls failed, and `logs` remembers only so many files."""
+
+from __future__ import annotations
+
+import json
+from typing import cast
+
+import pytest
+
+from mesos_actor.features.job_client.shell.finding.tasks import latest_attempts
+from mesos_actor.features.job_client.shell.outputs import logs
+from mesos_actor.features.job_client.shell.outputs.logs import LogReader
+from mesos_actor.protocol.rows.tasks import TaskRow
+from tests.features.history.old_cluster import batch, team_cluster, type_command
+from tests.features.jobs.job_cluster import instruct, outcome, submit
+
+
+@pytest.mark.slow
+def test_an_instance_that_its_health_check_has_ended_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+    read: set[str] = set()
+
+    async def note_read(_reader: LogReader, task: TaskRow, *_more: object, **_options: object) -> None:
+        read.add(task["task_id"])
+
+    monkeypatch.setattr(LogReader, "_read", note_read)
+    sim = team_cluster()
+    service = {"name": "web", "command": ["sleep", "100000"], "cpus": 0.1, "mem": 32}
+    submit(sim, "service", service | {"health_check": {"command": ["false"], "grace": 0}})
+    sim.run(45)
+
+    (failure,) = json.loads(type_command(sim, "show --json web").text)["report"]["failures"]
+    assert "Health check failed" in failure["cause"]
+    assert type_command(sim, "logs --failed web").status == 0
+    assert read == {example["task_id"] for example in failure["examples"]}
+
+
+def test_all_output_is_printed_although_few_files_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    remembered = []
+    monkeypatch.setattr(logs, "MAX_REMEMBERED_FILES", 3)
+    monkeypatch.setattr(LogReader, "_write", lambda reader, *_: remembered.append(len(reader._offsets_bytes)))
+    sim = team_cluster()
+    outcome(sim, submit(sim, "batch", batch("sweep", "echo", "word", instances=8)))
+
+    assert type_command(sim, "logs -f sweep").status == 0
+    assert len(remembered) == 8
+    assert max(remembered) == 3
+
+
+@pytest.mark.parametrize(
+    ("older", "newer", "chosen"),
+    [
+        ("RUNNING", "KILLED", ["web.0.1", "web.0.1:init"]),
+        ("RUNNING", "FAILED", ["web.0.1", "web.0.2", "web.0.2:init"]),
+        ("FAILED", "KILLED", ["web.0.2", "web.0.2:init"]),
+    ],
+)
+def test_a_killed_task_is_left_out_beside_a_running_one(older: str, newer: str, chosen: list[str]) -> None:
+    states = {"web.0.1": older, "web.0.1:init": "FINISHED", "web.0.2": newer, "web.0.2:init": newer}
+    tasks = [cast("TaskRow", {"task_id": task_id, "state": state}) for task_id, state in states.items()]
+
+    assert [task["task_id"] for task in latest_attempts(tasks)] == chosen
+
+
+@pytest.mark.slow
+def test_the_log_of_a_replacement_is_not_named_for_the_crashes_of_the_old_version() -> None:
+    sim = team_cluster()
+    service = {"name": "web", "command": ["sleep", "20"], "cpus": 0.1, "backoff": "1h", "backoff_max": "1h"}
+    job = submit(sim, "service", service)
+    sim.run(10)
+    assert instruct(sim, job)["copies"][0]["last_task_id"] == "web.0.1"
+
+    corrected = service | {"command": ["sleep", "100000"], "readiness_check": {"command": ["false"]}}
+    instruct(sim, job, "apply", spec=corrected)
+    sim.run(15)
+
+    (instance,) = instruct(sim, job)["copies"]
+    assert instance["failures"] == 1
+    assert instance["failed_task_id"] == "web.0.1"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("replacement", ["sleep 100000", "exit 9"])
+def test_status_names_the_task_that_has_failed_and_not_its_replacement(replacement: str) -> None:
+    sim = team_cluster()
+    service = {"name": "web", "command": ["sleep", "20"], "cpus": 0.1, "backoff": "1m", "backoff_max": "1h"}
+    job = submit(sim, "service", service)
+    sim.run(260)
+
+    corrected = service | {"command": replacement.split(), "readiness_check": {"command": ["false"]}}
+    instruct(sim, job, "apply", spec=corrected)
+    sim.run(30)
+
+    status = type_command(sim, "status").text
+    assert "Last, web.0.3: " in status
+    assert "logs --stderr web.0.3" in status

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import enum
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING
@@ -65,6 +66,10 @@ _FIX = (
 )
 MAX_CONSTRAINTS = 100
 """Limit on the constraints of one spec."""
+SPREAD = "spread"
+"""The placement strategy that prefers the zone and the agent with the fewest tasks."""
+PACK = "pack"
+"""The placement strategy that prefers the fullest agent."""
 Site = dict[str, str]
 """A host as constraints see it: its attributes, `hostname`, `agent`, `isolation` and RELEASE."""
 
@@ -223,13 +228,47 @@ def is_one_per_agent(constraint: Constraint) -> bool:
     return constraint.operator is Operator.UNIQUE and constraint.name in ("hostname", "agent")
 
 
+UNLIMITED = 1 << 30
+"""More tasks than any host holds."""
+
+
+def count_allowed(relation: Constraint, site: Site, counts: Counter[str]) -> int:
+    """How many more tasks the relation allows at the site, if no further task starts anywhere else. `counts` has the
+    other tasks, by their value of the relation's attribute."""
+    value = site.get(relation.name)
+    if value is None:
+        return 0
+    here = counts[value]
+    number = int(relation.value or 1)
+
+    if relation.operator is Operator.CLUSTER:
+        return UNLIMITED if here or not counts else 0
+    if relation.operator is not Operator.GROUP_BY:
+        return number - here
+
+    # Until `number` values are in use, a further value is taken to exist, with no task.
+    elsewhere = [count for other, count in counts.items() if other != value]
+    if len(elsewhere) + 1 < number:
+        return 1 - here
+    return min(elsewhere, default=UNLIMITED) + 1 - here
+
+
+def count_by_value(relation: Constraint, peers: Iterable[Site]) -> Counter[str]:
+    """Return the `counts` for `count_allowed`, given the site of each other task."""
+    return Counter(peer[relation.name] for peer in peers if relation.name in peer)
+
+
+def is_too_near(constraint: Constraint, site: Site, peers: Iterable[Site]) -> bool:
+    """Whether a task at the site would break UNIQUE or MAX_PER. These also hold for a task that moves or returns."""
+    is_distance = constraint.operator in (Operator.UNIQUE, Operator.MAX_PER) and constraint.name in site
+    return is_distance and count_allowed(constraint, site, count_by_value(constraint, peers)) <= 0
+
+
 def check_move_target(service: str, constraints: Iterable[str], site: Site, peers: Sequence[Site]) -> None:
     """Raise InvalidInput unless an instance of the service may move to `site`, while its other instances stay at
     `peers`."""
     for constraint in map(parse_constraint, constraints):
-        neighbours = sum(peer.get(constraint.name) == site.get(constraint.name) for peer in peers)
-        is_distance = constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)
-        if not constraint.holds_at(site) or (is_distance and neighbours >= int(constraint.value or 1)):
+        if not constraint.holds_at(site) or is_too_near(constraint, site, peers):
             raise InvalidInput(
                 f"{service} may not run on {site['hostname']}, because of its constraint {constraint}; choose another "
                 "host, or change the service first"
@@ -237,14 +276,17 @@ def check_move_target(service: str, constraints: Iterable[str], site: Site, peer
 
 
 def with_constraints(demands: Iterable[tuple[Demand, Iterable[Constraint]]]) -> list[Demand]:
-    """The demands with their constraints, as far as a master accepts that many."""
-    known: set[str] = set()
+    """The demands with their constraints, as far as a master accepts that many. Relations always stay, since only the
+    leader counts them."""
+    rules = [(demand, {str(rule): rule.is_relation for rule in constraints}) for demand, constraints in demands]
+    known = {text for _, own in rules for text, is_relation in own.items() if is_relation}
     found = []
-    for demand, constraints in demands:
-        texts = tuple(text for text in map(str, constraints) if len(text) <= MAX_TEXT_CHARS)
-        fits = len(known.union(texts)) <= MAX_DEMAND_CONSTRAINTS
-        known.update(texts if fits else ())
-        found.append(msgspec.structs.replace(demand, constraints=texts) if fits and texts else demand)
+    for demand, own in rules:
+        texts = tuple(text for text in own if len(text) <= MAX_TEXT_CHARS)
+        if len(known.union(texts)) > MAX_DEMAND_CONSTRAINTS:
+            texts = tuple(filter(own.get, texts))
+        known.update(texts)
+        found.append(msgspec.structs.replace(demand, constraints=texts) if texts else demand)
     return found
 
 

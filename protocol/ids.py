@@ -203,6 +203,12 @@ def group_of(task_id: TaskId) -> str:
     return "" if match is None else match[1]
 
 
+def is_in_group(task_id: TaskId, group: str) -> bool:
+    """Whether the task belongs to this `Demand.group`."""
+    own = group_of(task_id)
+    return own.endswith(group[1:]) if group.startswith("*") else own == group
+
+
 def possible_owners(volume_id: str) -> list[str]:
     """Return the names that the service of a volume `SERVICE.NAME.INDEX` may have, the longest first.
 

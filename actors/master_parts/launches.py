@@ -22,7 +22,7 @@ from mesos_actor.actors.master_parts.access.job_keys import JobKeys
 from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.master_parts.reconciliation import known
 from mesos_actor.actors.master_parts.resource_operations import ResourceOperations, shared_volumes_error
-from mesos_actor.actors.master_parts.scheduling import Allocation
+from mesos_actor.actors.master_parts.scheduling import Allocation, Assigned, sum_assigned
 from mesos_actor.actors.master_parts.sessions import PartialLaunch, Sessions
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
 from mesos_actor.actors.master_parts.state.offer_table import offers_error
@@ -78,6 +78,7 @@ class _Grant(msgspec.Struct, eq=False):
     role: Role
     offered: Resources
     rest: Resources
+    assigned: Assigned = ()
     origin: LaunchOrigin | None = None
     array: Launch | None = None
     """The present launch, if it has `queued_indexes`."""
@@ -227,13 +228,13 @@ class Launches(TermPart):
         if not is_used or not self.backoff.is_clear(framework.framework_id):
             self.offers.answered(ctx, framework, is_used, refuse_us)
 
-        if is_used:
-            used = grant.offered - rest
-            if used:
-                self.cluster.hold(grant.agent, framework.framework_id, role, used)
-                self.scheduling.accepted(framework.framework_id, agent_id, role, used)
+        assigned = grant.assigned
+        if is_used and (used := grant.offered - rest):
+            self.cluster.hold(grant.agent, framework.framework_id, role, used)
+            self.scheduling.accepted(framework.framework_id, agent_id, role, used, assigned)
+            assigned = ()
 
-        allocation = Allocation(framework.framework_id, agent_id, role, rest)
+        allocation = Allocation(framework.framework_id, agent_id, role, rest, assigned)
         if postponed:
             offer = self.outstanding.issue(allocation, grant.agent.info, (), ctx.now_us, is_accepted=True)
             self.timers.arm(ctx, "offers", self.outstanding.timeout_us)
@@ -242,7 +243,7 @@ class Launches(TermPart):
             )
         elif rest:
             until_us = ctx.now_us + refuse_us if refuse_us else 0
-            self.scheduling.recover(framework.framework_id, agent_id, role, rest, until_us)
+            self.scheduling.recover(framework.framework_id, agent_id, role, rest, until_us, assigned=assigned)
             self.offers.schedule_allocation(ctx)
         if not is_used:
             self.scheduling.declined(allocation, with_filter=bool(refuse_us))
@@ -285,7 +286,7 @@ class Launches(TermPart):
         offers = [outstanding.offer for outstanding in taken]
         first = offers[0]
         resources = first.resources if len(offers) == 1 else total(offer.resources for offer in offers)
-        grant = _Grant(self.cluster.agents[first.agent_id], first.role, resources, resources)
+        grant = _Grant(self.cluster.agents[first.agent_id], first.role, resources, resources, sum_assigned(offers))
         if self.process.keeps_history:
             offered_us = taken[0].expires_us - self.outstanding.timeout_us
             grant.origin = _launch_origin(ctx, framework, first.offer_id, offered_us)

@@ -17,7 +17,7 @@ from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.actors.constraints import parse_constraint
 from mesos_actor.actors.master_parts.access.principal_limits import PrincipalLimits, reserve_demand_space
-from mesos_actor.actors.master_parts.scheduling import Allocation
+from mesos_actor.actors.master_parts.scheduling import Allocation, merged
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry, TimeVerdict
 from mesos_actor.actors.master_parts.state.offer_table import Outstanding
@@ -128,9 +128,7 @@ class Offers(TermPart):
         by_framework: dict[FrameworkId, list[OfferId]] = {}
         for outstanding in self.outstanding.void(list(offer_ids), reason):
             offer = outstanding.offer
-            self.scheduling.recover(
-                outstanding.framework_id, offer.agent_id, offer.role, offer.resources, refuse_until_us
-            )
+            self._give_back(outstanding.framework_id, offer, refuse_until_us)
             by_framework.setdefault(outstanding.framework_id, []).append(offer.offer_id)
 
         for framework_id, rescinded in by_framework.items():
@@ -147,8 +145,12 @@ class Offers(TermPart):
     def rescind_silently(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Rescind the offers of a closing connection, without a message: its driver voids them by itself."""
         for outstanding in self.outstanding.void(self.outstanding.of_framework(framework.framework_id), "failover"):
-            offer = outstanding.offer
-            self.scheduling.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources)
+            self._give_back(framework.framework_id, outstanding.offer)
+
+    def _give_back(self, framework_id: FrameworkId, offer: Offer | Allocation, refuse_until_us: int = 0) -> None:
+        self.scheduling.recover(
+            framework_id, offer.agent_id, offer.role, offer.resources, refuse_until_us, assigned=offer.assigned
+        )
 
     def update_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Give the core those of the framework's roles that its owner may use now. In a role that it has lost, it
@@ -265,13 +267,11 @@ class Offers(TermPart):
     def _send_offers(self, ctx: Context, allocations: list[Allocation]) -> None:
         """Turn allocations into offers and send them. What may not be offered goes back to the scheduler core."""
         by_framework: dict[FrameworkId, list[Offer]] = {}
-        for allocation in self._filter_allocations(ctx, allocations):
+        for allocation in self._filter_allocations(ctx, merged(allocations)):
             framework = self.cluster.frameworks.get(allocation.framework_id)
             agent = self.cluster.agents.get(allocation.agent_id)
             if framework is None or agent is None or not (framework.is_active and agent.connected):
-                self.scheduling.recover(
-                    allocation.framework_id, allocation.agent_id, allocation.role, allocation.resources
-                )
+                self._give_back(allocation.framework_id, allocation)
                 continue
             offer = self._issue_offer(ctx, agent, allocation)
             by_framework.setdefault(allocation.framework_id, []).append(offer)
@@ -361,7 +361,7 @@ class Offers(TermPart):
         if self.cluster.time_limits.binds(framework):
             offers = [self.cluster.time_limits.mark_offer(framework, offer) for offer in offers]
         contended = self.outstanding.contended_agents(framework_id)
-        if contended:
+        if contended and not offers[0].assigned:
             contended -= self._unsuitable_on_offer(framework_id, offers[0].role)
             offers[0] = replace(offers[0], contended_agents=max(0, contended))
 
@@ -452,13 +452,7 @@ class Offers(TermPart):
 
     def _defer(self, ctx: Context, allocation: Allocation) -> None:
         """Give an allocation back instead of offering it, with a filter, or the next run would make it again."""
-        self.scheduling.recover(
-            allocation.framework_id,
-            allocation.agent_id,
-            allocation.role,
-            allocation.resources,
-            ctx.now_us + WITHHELD_US,
-        )
+        self._give_back(allocation.framework_id, allocation, ctx.now_us + WITHHELD_US)
         self.schedule_allocation(ctx)
 
     @timer("filters")
@@ -647,7 +641,7 @@ class Offers(TermPart):
                 until_us = ctx.now_us + refuse_us
             elif not offer.resources.millicpus():
                 until_us = ctx.now_us + LEFTOVER_REFUSE_US
-            self.scheduling.recover(framework_id, offer.agent_id, offer.role, offer.resources, until_us)
+            self._give_back(framework_id, offer, until_us)
             declined = Allocation(framework_id, offer.agent_id, offer.role, offer.resources)
             self.scheduling.declined(
                 declined, with_filter=bool(refuse_us), task_sizes=sizes, is_excluded=answer.is_host_excluded

@@ -6,14 +6,13 @@ A command is launched again only if its last launch provably never started, or i
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
-from mesos_actor.actors.constraints import Constraint
+from mesos_actor.actors.constraints import SPREAD
 from mesos_actor.features.commands import runs
 from mesos_actor.features.commands.attended import AttendedEngine
 from mesos_actor.features.commands.reads import OutputCursor
@@ -24,13 +23,12 @@ from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.batch.pending import PendingQueue
 from mesos_actor.features.jobs.batch.records import Instance
 from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion, question_of
-from mesos_actor.features.jobs.scoring import EXTRA_CANDIDATES, Placement
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import FrameworkId, Role, TaskId
+from mesos_actor.protocol.ids import FrameworkId, TaskId, group_of
 from mesos_actor.protocol.messages.clients import QueryResult, TimeRequest
 from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
-from mesos_actor.protocol.messages.values import Demand, Offer, Status, Task
+from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason
 
@@ -40,11 +38,6 @@ CLOSE_WAIT_S = 10.0
 _CLOSE = "close"
 _TIME_LIMIT = "time-limit/"
 """With a number, the id of the question whether a queue's time limit is allowed."""
-
-LATE_COMMANDS = 3
-"""The number of extra agents that `spread` asks for, for commands that may be started before the offers arrive."""
-Rules = tuple[tuple[Constraint, ...], str]
-"""Constraints and a strategy. Relations such as `hostname:UNIQUE` hold among the single commands with equal rules."""
 
 
 class Kill(NamedTuple):
@@ -102,7 +95,6 @@ class CommandGroup(BatchGroup):
             replace(first.spec, name=first.command_id, instances=count, max_failures=count, gang=bool(first.gang))
         )
         self.members = members
-        self.rules: Rules = (self.constraints, self.spec.placement)
         self.sizer = None  # the time of one command says nothing about the next
         #: Set while the group waits to be told its default memory.
         self.memory_question: MemoryQuestion | None = None
@@ -129,14 +121,12 @@ class CommandGroup(BatchGroup):
         run = self.members[index]
         return BatchGroup(run.spec).task(task_id, run.spec.name, resources, None, queued, restarts=run.attempts)
 
-    def demand(self, role: Role, waiting: int) -> Demand:
-        """Commands arrive one by one, and the master does not know where the earlier ones run. So `spread` asks for as
-        many more agents as are in use: then an unused one is among the offers."""
-        demand = super().demand(role, waiting)
-        if demand.gang or demand.spare or not demand.spread:
-            return demand
-        spare = min(self.placement.agents_in_use + LATE_COMMANDS, EXTRA_CANDIDATES)
-        return replace(demand, count=demand.count + spare, spare=spare)
+    @property
+    def peer_group(self) -> str:
+        """Single commands with equal rules have the same end of their names (shell/client.py), and count as peers."""
+        if self.spec.gang or not (self.has_relations or self.spec.placement == SPREAD):
+            return ""
+        return "*-" + group_of(TaskId(self.spec.name)).rpartition("-")[2]
 
 
 class CommandScheduler(AttendedEngine):
@@ -147,9 +137,6 @@ class CommandScheduler(AttendedEngine):
     def __init__(self, tell: Callable[[str], None]) -> None:
         super().__init__(BatchSpec(name="", task=()), tell)
         self.labels = {"mesos-actor/kind": "commands"}
-        #: The placements that single commands share, and how many commands use each.
-        self._placements: dict[Rules, Placement] = {}
-        self._placement_users: Counter[Rules] = Counter()
         #: The replies to unanswered signals, by operation id.
         self._signals: dict[str, Callable[[bool], None]] = {}
         self._signals_sent = 0
@@ -181,10 +168,6 @@ class CommandScheduler(AttendedEngine):
         self._proceed()
 
     def _submit(self, group: CommandGroup) -> None:
-        if not group.spec.gang:
-            group.placement = self._placements.setdefault(group.rules, group.placement)
-            self._placement_users[group.rules] += 1
-
         if group.members[0].has_default_mem:
             self._look_up_memory(group)
         self.state.add_group(group)
@@ -309,7 +292,6 @@ class CommandScheduler(AttendedEngine):
 
     def tasks_launched(self, tasks: Sequence[Task], offer: Offer) -> None:
         super().tasks_launched(tasks, offer)
-        self._declared = None  # the master can only guess which kinds of commands were launched
         if tasks and self.state.group_of(tasks[0].task_id).spec.gang:
             self._needs_revive = True  # the commands behind it may fit what was declined for the gang
 
@@ -339,13 +321,6 @@ class CommandScheduler(AttendedEngine):
         group = self._group_of(instance)
         if group.memory_question is not None:
             self._unsized[group.memory_question].pop(group, None)
-        if group.spec.gang:
-            return
-
-        self._placement_users[group.rules] -= 1
-        if not self._placement_users[group.rules]:
-            del self._placement_users[group.rules]
-            del self._placements[group.rules]
 
     def _group_of(self, instance: Instance) -> CommandGroup:
         name, _ = instance

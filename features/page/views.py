@@ -15,11 +15,10 @@ from typing import TYPE_CHECKING
 from msgspec.structs import asdict
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.constraints import site_of
+from mesos_actor.actors.constraints import Constraint, count_allowed, count_by_value, parse_constraint, site_of
 from mesos_actor.actors.master_parts.access.visibility import restricted_agent
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.features.jobs import summary as jobs
-from mesos_actor.features.jobs.scoring import Placement
 from mesos_actor.features.page.lookups import FAILURES, tasks_of
 from mesos_actor.features.page.polls import STALE_US
 from mesos_actor.features.page.scene import MAX_ROWS, FollowedTask, Parts, Query, Scene, limit_of, number
@@ -197,11 +196,11 @@ def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pendi
 
     if sieve.narrow("take new tasks", lambda agent: agent.row.state == "active" and agent.row.ready):
         answer = "No host takes new tasks: all are away, cordoned or unhealthy."
-    for text, placement in _placements(scene, framework, pending):
+    for text, constraint, counts in _constraints(scene, framework, pending):
         if scene.scanned > MAX_SCANNED:
             sieve.steps.append(("are not tested against the other constraints", len(sieve.hosts)))
             break
-        if sieve.narrow(f"meet {text}", partial(_meets, placement)):
+        if sieve.narrow(f"meet {text}", partial(_meets, constraint, counts)):
             answer = f"No host meets the constraint {text}. Change it, or add such a host."
 
     for name, amount in wanted.items():
@@ -252,24 +251,28 @@ def _offer(agent: MirroredAgent) -> Offer:
     )
 
 
-def _meets(placement: Placement, agent: MirroredAgent) -> bool:
-    return placement.refusal(_offer(agent)) is None
+def _meets(constraint: Constraint, counts: Counter[str], agent: MirroredAgent) -> bool:
+    site = site_of(_offer(agent))
+    return constraint.holds_at(site) and (not constraint.is_relation or count_allowed(constraint, site, counts) > 0)
 
 
-def _placements(scene: Scene, framework: MirroredFramework, pending: Pending) -> Iterator[tuple[str, Placement]]:
-    """Yield each constraint with a placement that counts the tasks to which it relates."""
+def _constraints(
+    scene: Scene, framework: MirroredFramework, pending: Pending
+) -> Iterator[tuple[str, Constraint, Counter[str]]]:
+    """Yield each constraint with the counts of the tasks to which it relates."""
     agents = scene.visibility.state.agents
     is_batch = kind_of(framework) == "batch"
     for text in pending.constraints:
         try:
-            placement = Placement([text])
+            constraint = parse_constraint(text)
         except InvalidInput:
             continue  # written by a later release; the last answer refers to `why`
-        for task in framework.tasks.values() if placement.relations else ():
+        peers = []
+        for task in framework.tasks.values() if constraint.is_relation else ():
             scene.scanned += ROWS_PER_HOST
             if task.agent_id in agents and (not is_batch or task.task_id.startswith(f"{pending.name}.")):
-                placement.add(task.task_id, site_of(_offer(agents[task.agent_id])))
-        yield text, placement
+                peers.append(site_of(_offer(agents[task.agent_id])))
+        yield text, constraint, count_by_value(constraint, peers)
 
 
 def _has(

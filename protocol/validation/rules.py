@@ -459,6 +459,10 @@ def demands_error(demands: Sequence[Demand], info: FrameworkInfo) -> str | None:
             return f"Demand's 'picked_ports' must not be negative, but is {demand.picked_ports}"
         if not 0 <= demand.spare <= (0 if demand.gang else demand.count):
             return f"Demand's 'spare' must be from 0 to its 'count', and 0 for a gang, not {demand.spare}"
+
+    keys = [(demand.role, demand.key) for demand in demands if demand.key]
+    if len(set(keys)) < len(keys):
+        return "Two demands of a role have the same 'key'; give each its own"
     return _gang_error(demands)
 
 

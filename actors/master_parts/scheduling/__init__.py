@@ -30,6 +30,7 @@ The package is pure. The master reports events to `SchedulerCore`, answers its q
 the offers and kills. Code outside imports only the names below. docs/internals/scheduler.md has the rules.
 """
 
+from mesos_actor.actors.master_parts.scheduling.allocation import Allocation, Assigned, Refusal, merged, sum_assigned
 from mesos_actor.actors.master_parts.scheduling.core import SchedulerCore
 from mesos_actor.actors.master_parts.scheduling.diagnosis import HOPELESS
 from mesos_actor.actors.master_parts.scheduling.facts import Cost, HostFacts, Occupant, VictimCosts
@@ -39,7 +40,6 @@ from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, 
 from mesos_actor.actors.master_parts.scheduling.guests import Guest
 from mesos_actor.actors.master_parts.scheduling.host import IN_USE, Claim, Host
 from mesos_actor.actors.master_parts.scheduling.matching import LOOKUPS_PER_WORK, MatchingHosts
-from mesos_actor.actors.master_parts.scheduling.offers.allocation import Allocation, Refusal
 from mesos_actor.actors.master_parts.scheduling.offers.backoff import OfferBackoff
 from mesos_actor.actors.master_parts.scheduling.offers.workers import workers_of
 from mesos_actor.actors.master_parts.scheduling.preemption.search import Cause, PreemptionPlan, PreemptionSearch
@@ -71,6 +71,7 @@ __all__ = [
     "NEVER_US",
     "VALID_US_PER_WORK",
     "Allocation",
+    "Assigned",
     "Booking",
     "Cause",
     "Claim",
@@ -105,7 +106,9 @@ __all__ = [
     "Window",
     "end_of",
     "fit",
+    "merged",
     "slots_of",
+    "sum_assigned",
     "user_limit_text",
     "workers_of",
 ]

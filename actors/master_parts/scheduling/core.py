@@ -16,6 +16,7 @@ from operator import add, sub
 
 from msgspec.structs import replace
 
+from mesos_actor.actors.master_parts.scheduling.allocation import Allocation, Assigned, Refusal
 from mesos_actor.actors.master_parts.scheduling.elastic import count_elastic_work
 from mesos_actor.actors.master_parts.scheduling.explanations import Explainer
 from mesos_actor.actors.master_parts.scheduling.facts import HostFacts
@@ -23,7 +24,6 @@ from mesos_actor.actors.master_parts.scheduling.forecast import Forecaster
 from mesos_actor.actors.master_parts.scheduling.gathering import Gatherer
 from mesos_actor.actors.master_parts.scheduling.host import Claim, Host
 from mesos_actor.actors.master_parts.scheduling.offers import run
-from mesos_actor.actors.master_parts.scheduling.offers.allocation import Allocation, Refusal
 from mesos_actor.actors.master_parts.scheduling.preemption.search import Cause, PreemptionPlan
 from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand, Preferences
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import FrameworkState, QueueEntry, RoleNode
@@ -130,12 +130,18 @@ class SchedulerCore:
         for job in self._jobs_in(framework, ()):
             self.state.frameworks[framework].has_declared = True
             pending = PendingDemand(by_role.get(job.role, ()), self.state.kinds, job.preferences, self.state.matching)
+            offered: Mapping[AgentId, list[int]] = {}
             if job.pending is not None and job.pending.signature == pending.signature:
-                # The framework has not answered these offers, so it still counts their tasks as waiting.
-                for agent, counts in job.pending.offered_counts.items():
-                    pending.cover(agent, pending.size_of(counts), counts)
+                offered = job.pending.offered_counts
             else:
                 job.refused_hosts.clear()
+            if pending.is_assigned:
+                offered = {agent: pending.counts_of(assigned) for agent, assigned in job.assigned.items()}
+
+            # The framework has not answered these offers, so it still counts their tasks as waiting.
+            for agent, counts in offered.items():
+                if any(counts):
+                    pending.cover(agent, pending.size_of(counts), counts)
             if pending.demands and pending.is_exact and job.pending is not None:
                 # Its offers never grow, so none would get past the filters from its former demand.
                 for agent in job.pending.answered_with_filter:
@@ -260,7 +266,7 @@ class SchedulerCore:
         for job, (_, vector) in released.items():
             self.state.tree.discharge(job, vector)
         for job in released:
-            self.state.answered(job, agent)
+            self.state.answered(job, agent, tuple(job.assigned.get(agent, {}).items()))
             self.state.update_job(job)
 
     def set_agent_active(self, agent: AgentId, active: bool) -> None:
@@ -283,9 +289,11 @@ class SchedulerCore:
         refuse_until_us: int = 0,
         *,
         were_used: bool = False,
+        assigned: Assigned = (),
     ) -> None:
         """Free these resources. With `refuse_until_us`, the framework is offered no part of them before then. With
         `were_used` they come from tasks that have ended, so the framework's offers on that agent remain unanswered.
+        `assigned` are the tasks that they were offered for.
 
         An unknown agent is ignored. Raises InternalError if the resources were not allocated: an accounting mismatch.
         """
@@ -300,10 +308,10 @@ class SchedulerCore:
         self.state.tree.discharge(job, vector)
         if refuse_until_us > 0 and job.pending is not None:
             job.pending.answered_with_filter[agent] = None
-            if agent in job.pending.offered_counts:
+            if assigned or (agent in job.pending.offered_counts and not job.pending.is_assigned):
                 job.pending.declined_until_us[agent] = refuse_until_us + DECLINED_US
         if not were_used:
-            self.state.answered(job, agent)
+            self.state.answered(job, agent, assigned)
         elif self.state.gatherings.guests:
             Gatherer(self.state).note_end(job, host, vector)
         if refuse_until_us > 0 and role in state.roles:
@@ -312,7 +320,9 @@ class SchedulerCore:
         self.state.kept.fill(agent, job)
         self.state.update_job(job)
 
-    def accepted(self, framework: FrameworkId, agent: AgentId, role: Role, resources: Resources) -> None:
+    def accepted(
+        self, framework: FrameworkId, agent: AgentId, role: Role, resources: Resources, assigned: Assigned = ()
+    ) -> None:
         """Mark offered resources as in use. Call this before the rest of the offer is recovered."""
         state = self.state.frameworks.get(framework)
         job = state.jobs.get(role) if state is not None else None
@@ -321,7 +331,8 @@ class SchedulerCore:
         vector = self.state.kinds.vector(resources)
         job.has_run = True
         if job.pending is not None:
-            job.pending.launched(agent, vector)
+            if not job.pending.is_assigned:
+                job.pending.launched(agent, vector)
             job.accepts += 1
             claim = self.state.claims.get(self.state.hosts[agent]) if self.state.claims else None
             if claim is not None and claim.job is job:
@@ -329,7 +340,7 @@ class SchedulerCore:
                 claim.load = replace(claim.load, vector=left)
                 claim.is_used = True
             job.refused_hosts.pop(agent, None)
-        self.state.answered(job, agent)
+        self.state.answered(job, agent, assigned, is_used=True)
         self.state.update_job(job)
 
     def set_revocable(self, agent: AgentId, revocable: Resources) -> None:

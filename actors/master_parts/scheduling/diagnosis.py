@@ -166,7 +166,7 @@ class Diagnoser:
         return capacity
 
     def _lasting_peers(self, search: Search) -> dict[Need, Peers]:
-        peers = {need: Peers(need.request) for need in search.needs}
+        peers = {need: Peers(need.request, self._snapshot.state.peers_away(need.request)) for need in search.needs}
         for need in search.needs:
             for host, task in self._snapshot.peers(search.job, need.request):
                 if task.runs_until_stopped:

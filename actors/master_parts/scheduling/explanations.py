@@ -7,11 +7,11 @@ from functools import cached_property
 from itertools import islice
 from typing import NamedTuple
 
+from mesos_actor.actors.master_parts.scheduling.allocation import Refusal
 from mesos_actor.actors.master_parts.scheduling.fit import Fit, Misfit, describe_misfit, fit
 from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.gathering import Gatherer
 from mesos_actor.actors.master_parts.scheduling.host import IN_USE, Bundle, Host
-from mesos_actor.actors.master_parts.scheduling.offers.allocation import Refusal
 from mesos_actor.actors.master_parts.scheduling.offers.backfill import beside
 from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry

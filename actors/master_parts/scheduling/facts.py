@@ -14,7 +14,7 @@ from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.request import HostSpec, Window
 from mesos_actor.protocol.ids import Address, AgentId
-from mesos_actor.protocol.messages.values import AgentInfo, Demand
+from mesos_actor.protocol.messages.values import AgentInfo, Demand, Offer
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.resources.ranges import Ranges
 
@@ -97,6 +97,10 @@ class HostFacts:
         """Return the host's specification."""
         return HostSpec.of(agent_id, AgentInfo(agent_id, Address(""), total, attributes))
 
+    def spec_of_absent(self, agent_id: AgentId) -> HostSpec | None:
+        """Return the specification of a host that is not registered, if it is known."""
+        return None
+
     def windows(self, agent_id: AgentId) -> Sequence[Window]:
         """Return the host's scheduled maintenance, and its end if it has one."""
         return ()
@@ -167,9 +171,8 @@ class HostFacts:
         """Return the job's running tasks that the demand's relations count, each with its host."""
         return ()
 
-    def uncut_lasting_offers(self) -> Iterable[Resources]:
-        """Return what services and declared demands have on offer of permanent hosts, unless it is cut to their
-        tasks."""
+    def uncut_offers(self) -> Iterable[tuple[QueueEntry, Offer]]:
+        """Return the unanswered offers of which a part may come back, each with its job."""
         return ()
 
     def longest_run_us(self, principal: str) -> int:

@@ -3,20 +3,19 @@ function of the leader decides that.
 
 Offers, planned and expected starts, preemption, `why`, problems, time limits and pools all call `fit`. They differ only
 in the capacity that they pass: what is free now, what will be free at some time, what would be free without some
-victims, or all of an empty host. A job's own scheduler has the last word; a property test holds the two together.
+victims, or all of an empty host.
 """
 
 from __future__ import annotations
 
 import enum
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, zip_longest
 from typing import TypeVar
 
 import msgspec
 
-from mesos_actor.actors.constraints import Constraint, Operator
+from mesos_actor.actors.constraints import Constraint, Operator, count_allowed
 from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
 from mesos_actor.actors.master_parts.scheduling.request import (
     NEVER_US,
@@ -97,7 +96,7 @@ def fit(
     count = 1 if demand.gang and demand.spread else ALL_SLOTS
     if peers is not None:
         for relation in request.relations:
-            count = min(count, _count_allowed(relation, host, peers.counts[relation.name]))
+            count = min(count, count_allowed(relation, host.site, peers.counts[relation.name]))
             if count <= 0:
                 return Fit(0, Misfit.RELATION, relation)
 
@@ -126,26 +125,6 @@ def _fit_before(windows: Sequence[Window], request: ResourceRequest, start_us: i
         if closing_time_us(request, window) <= start_us < window.end_us:
             return Fit(0, Misfit.OUTLASTS_HOST if window.is_host_end else Misfit.MAINTENANCE, window=window)
     return Fit(count)
-
-
-def _count_allowed(relation: Constraint, host: HostSpec, counts: Counter[str]) -> int:
-    """How many more tasks the relation allows on the host, if no further task starts anywhere else."""
-    value = host.site.get(relation.name)
-    if value is None:
-        return 0
-    here = counts[value]
-    number = int(relation.value or 1)
-
-    if relation.operator is Operator.CLUSTER:
-        return ALL_SLOTS if here or not counts else 0
-    if relation.operator is not Operator.GROUP_BY:
-        return number - here
-
-    # Until `number` values are in use, a further value is taken to exist, with no task.
-    elsewhere = [count for other, count in counts.items() if other != value]
-    if len(elsewhere) + 1 < number:
-        return 1 - here
-    return min(elsewhere, default=ALL_SLOTS) + 1 - here
 
 
 def _fit_ports(request: ResourceRequest, host: HostSpec, capacity: FreeCapacity) -> Fit:

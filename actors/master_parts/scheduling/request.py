@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import msgspec
 from msgspec.structs import replace
@@ -173,8 +173,10 @@ class Peers:
     checked.
     """
 
-    def __init__(self, request: ResourceRequest) -> None:
+    def __init__(self, request: ResourceRequest, hosts: Iterable[HostSpec] = ()) -> None:
         self.counts = {relation.name: Counter[str]() for relation in request.relations}
+        for host in hosts:
+            self.add(host)
 
     def add(self, host: HostSpec, count: int = 1) -> None:
         """Count so many tasks on the host. A negative number removes them."""

@@ -162,7 +162,7 @@ class Snapshot:
         """Return the job's running tasks that the request's relations count, each with its host."""
         if not request.relations:
             return []
-        key = (job, request.demand.group, request.demand.ignored_tasks)
+        key = (job, request.demand.group, request.demand.ignored_tasks, request.demand.absent_peers)
         if key not in self._peers:
             self._peers[key] = list(self.state.peer_tasks(job, request))
         return self._peers[key]

@@ -15,6 +15,7 @@ from typing import NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import Constraint
+from mesos_actor.actors.master_parts.scheduling.allocation import Assigned
 from mesos_actor.actors.master_parts.scheduling.facts import HostFacts, Occupant
 from mesos_actor.actors.master_parts.scheduling.fit import Misfit, fit
 from mesos_actor.actors.master_parts.scheduling.free_capacity import ALL_SLOTS, FreeCapacity
@@ -30,7 +31,7 @@ from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITE
 from mesos_actor.actors.master_parts.scheduling.queue.role_tree import MILLIONTHS, RoleTree
 from mesos_actor.actors.master_parts.scheduling.quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from mesos_actor.actors.master_parts.scheduling.readings import HostReadings
-from mesos_actor.actors.master_parts.scheduling.request import Peers, ResourceRequest
+from mesos_actor.actors.master_parts.scheduling.request import HostSpec, Peers, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector, contains
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
@@ -162,7 +163,7 @@ class SchedulingState:
     def may_compete(self, job: QueueEntry) -> bool:
         """Whether `job` is eligible for offers."""
         state = self.frameworks[job.framework_id]
-        if job.pending is None and job.preferences.is_queued:
+        if job.pending is None and (job.preferences.is_queued or job.preferences.is_service):
             return False
         if job.preferences.driver and not job.has_driver:
             return False
@@ -212,7 +213,9 @@ class SchedulingState:
         assert pending is not None
         is_partly_met = (pending.is_gang or len(pending.demands) > 1) and not pending.is_untouched
         has_claim = any(claim.job is job for claim in self.claims.values())
-        has_peers = any(_may_have_peers(job, demand) for demand in pending.demands)
+        has_peers = any(
+            request.relations and (job.holds or request.demand.absent_peers) for request in pending.requests
+        )
         if job.filters or is_partly_met or has_claim or has_peers:
             return _own_signature(job)
         return self.waiting[job].signature
@@ -279,11 +282,16 @@ class SchedulingState:
                 if agent in self.hosts:
                     yield self.hosts[agent], task
 
+    def peers_away(self, request: ResourceRequest) -> list[HostSpec]:
+        """Return the host of each absent peer whose agent is not registered, which `peer_tasks` leaves out."""
+        away = (agent for agent in request.demand.absent_peers if agent not in self.hosts)
+        return list(filter(None, map(self.facts.spec_of_absent, away)))
+
     def count_peers(self, job: QueueEntry, request: ResourceRequest) -> Peers | None:
         """Return where the job's tasks run that the request's relations count; None if the request has no relations."""
         if not request.relations:
             return None
-        peers = Peers(request)
+        peers = Peers(request, self.peers_away(request))
         for host, _ in self.peer_tasks(job, request):
             peers.add(host.spec)
         return peers
@@ -603,6 +611,7 @@ class SchedulingState:
             self.undeclared.pop(job, None)
         if job.pending is None or job.role in state.suppressed:
             self.forget_plan(job)
+            job.spreads_until_us = 0
             job.refused_hosts.clear()
             job.searched_hosts.clear()
         if job.preferences.is_service:
@@ -745,8 +754,9 @@ class SchedulingState:
 
     # -- offers and answers
 
-    def grant(self, host: Host, job: QueueEntry, bundle: Bundle, counts: list[int] | None = None) -> None:
-        """Allocate `bundle`, which must be free, to `job` for an offer. `counts` are the tasks that it is cut to."""
+    def grant(self, host: Host, job: QueueEntry, bundle: Bundle, counts: list[int] | None = None) -> Assigned:
+        """Allocate `bundle`, which must be free, to `job` for an offer. `counts` are the tasks that it is cut to.
+        Returns those, as the offer is to name them."""
         resources, vector = bundle
         book = self.book
         account = job.account
@@ -765,14 +775,25 @@ class SchedulingState:
         for plan in self.plans.values():
             if plan.is_outlasted_by(job, self.now_us):
                 plan.deduct(job, host, vector)
-        if job.pending is not None:
-            self.end_wait(job)
-            job.pending.cover(host.agent_id, vector, counts)
-            self.update_job(job)
+        if job.pending is None:
+            return ()
 
-    def answered(self, job: QueueEntry, agent: AgentId) -> None:
-        """Stop counting the job's offers on `agent` against its demand: they were returned or accepted."""
-        if job.pending is not None:
+        assigned = job.pending.assignment(counts) if counts else ()
+        if assigned:
+            job.assigned.setdefault(host.agent_id, Counter()).update(dict(assigned))
+        self.end_wait(job)
+        job.pending.cover(host.agent_id, vector, counts)
+        self.update_job(job)
+        return assigned
+
+    def answered(self, job: QueueEntry, agent: AgentId, assigned: Assigned, *, is_used: bool = False) -> None:
+        """Record that the job's offer on `agent` for the `assigned` tasks was returned or accepted. If the job does not
+        name its demands, all of its offers there stop counting against them."""
+        if assigned and (left := job.assigned.pop(agent, Counter()) - Counter(dict(assigned))):
+            job.assigned[agent] = left
+        if job.pending is not None and job.pending.is_assigned:
+            job.pending.answered(agent, assigned, is_used=is_used)
+        elif job.pending is not None:
             job.pending.uncover(agent)
 
 

@@ -258,7 +258,7 @@ class Timeline:
         found = {}
         for need in search.needs:
             if need.request.relations:
-                found[need] = Peers(need.request)
+                found[need] = Peers(need.request, self._snapshot.state.peers_away(need.request))
                 for host, end_us in self._peer_ends(search, need):
                     if end_us > time_us:
                         found[need].add(host.spec)

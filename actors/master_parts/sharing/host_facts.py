@@ -24,9 +24,9 @@ from mesos_actor.actors.master_parts.sharing.victim_costs import BudgetedCosts
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, TaskEntry
 from mesos_actor.actors.master_parts.state.term_tables import TermTables
 from mesos_actor.actors.settings import MasterSettings
-from mesos_actor.protocol.ids import AgentId, TaskId, group_of, is_sidecar
+from mesos_actor.protocol.ids import AgentId, TaskId, is_in_group, is_sidecar
 from mesos_actor.protocol.messages.jobs import claimed_properties, is_batch
-from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.ownership import PREEMPTION
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Attributes, Resources, total
@@ -94,6 +94,10 @@ class MasterFacts(HostFacts):
 
     def spec(self, agent_id: AgentId, total: Resources, attributes: Attributes) -> HostSpec:
         return HostSpec.of(agent_id, self._cluster.agents[agent_id].info)
+
+    def spec_of_absent(self, agent_id: AgentId) -> HostSpec | None:
+        agent = self._cluster.agents.get(agent_id) or self._cluster.inactive_agents.get(agent_id)
+        return None if agent is None else HostSpec.of(agent_id, agent.info)
 
     def windows(self, agent_id: AgentId) -> Sequence[Window]:
         windows: tuple[Window, ...] = ()
@@ -269,7 +273,7 @@ class MasterFacts(HostFacts):
         no_load = Load(self._state.kinds.zero)
         ignored = set(demand.ignored_tasks)
         for task_id, task in framework.tasks.items():
-            if task.held and group_of(task_id) == demand.group and task_id not in ignored:
+            if task.held and is_in_group(task_id, demand.group) and task_id not in ignored:
                 limit_us = task.summary.max_completion_ms * 1_000
                 yield (
                     task.agent_id,
@@ -290,12 +294,11 @@ class MasterFacts(HostFacts):
     def offered_by_role(self, roles: Collection[str]) -> Mapping[str, Mapping[str, int]]:
         return consumption(roles, ((held.offer.role, held.offer.resources) for held in self._tables.outstanding.all()))
 
-    def uncut_lasting_offers(self) -> Iterator[Resources]:
+    def uncut_offers(self) -> Iterator[tuple[QueueEntry, Offer]]:
         for held in islice(self._tables.outstanding.all(), MAX_EXAMINED_OFFERS):
             job = self._state.frameworks[held.framework_id].jobs[held.offer.role]
-            is_uncut = job.preferences.is_service if job.pending is None else not job.pending.is_exact
-            if is_uncut and held.offer.agent_id not in self._cluster.ephemeral:
-                yield held.offer.resources
+            if job.may_return_part(held.offer.assigned):
+                yield job, held.offer
 
     # -- elastic work
 

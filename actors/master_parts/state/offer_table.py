@@ -97,6 +97,7 @@ class OfferTable:
             max_time_limit_ms=max_time_limit_ms,
             is_ephemeral=agent.ephemeral,
             release=str(agent.release),
+            assigned=allocation.assigned,
         )
         self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us, is_accepted)
         self._of_framework.setdefault(allocation.framework_id, {})[new.offer_id] = None

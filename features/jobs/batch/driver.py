@@ -19,7 +19,7 @@ from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.features.jobs.specs.workers import worker_specs, worker_table
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import FrameworkId, Role
+from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.jobs import WORKERS_LABEL
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.messages.values import Demand
@@ -120,8 +120,7 @@ class Driver(Batch):
             return []
 
         (queue,) = waiting
-        own = queue.head.demand(Role(self.roles[0]), queue.count)
-        own = replace(own, gang=True, count=queue.count, spare=0)
+        own = replace(self._demand_of(queue), gang=True)
         demands = [(own, queue.head.constraints), *self._minimums(own)]
 
         demands.sort(key=_least_choice_first)
@@ -139,6 +138,10 @@ class Driver(Batch):
                 needs_ports=bool(spec.picked_ports),
                 for_workers=service_id,
                 group="",
+                ignored_tasks=(),
+                absent_peers=(),
+                key=service_id,
+                preferred=(),
             )
             if demand.count:
                 yield demand, constraints

@@ -31,9 +31,8 @@ from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.sidecars import launches
 from mesos_actor.protocol import instructions, releases
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import FrameworkId, OperationId, Role, TaskId, is_sidecar
+from mesos_actor.protocol.ids import FrameworkId, OperationId, Role, TaskId, is_in_group, is_sidecar
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
-from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.scheduler import WARN_FIRST, Instruction
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
@@ -49,6 +48,10 @@ holds, since the offers of a whole large cluster would come and go for each few 
 """
 MIN_WINDOW = MAX_UNCONFIRMED // 4
 """The free places in the launch window at which a paced batch asks for more offers."""
+ROTATE = "rotate"
+"""The timer that serves other queues, if there are more than the leader considers."""
+ROTATE_S = 1.0
+"""How long those queues are served at a time."""
 RECONCILE = "reconcile/"
 """The prefix, before a task's id, of the timer that reconciles the task again after an inconclusive answer."""
 RECONCILE_AGAIN_S = 10.0
@@ -96,7 +99,10 @@ class Engine(BuiltInFramework):
         self._declared: tuple[tuple[PendingQueue, ...], int] | None = None
         self._will_ask = False
         self._will_declare = False
+        self._will_rotate = False
         self._needs_revive = False
+        #: The running tasks of which this leader has not told yet. Their hosts may not have registered with it.
+        self._doubted: set[TaskId] = set()
         #: While the batch is paced, how much of its launch window it has asked for and not used; otherwise None.
         self._asked_window: int | None = None
         #: The tasks that may have been launched with another time limit than their group has now.
@@ -119,6 +125,7 @@ class Engine(BuiltInFramework):
         self.state.framework_id = framework_id
         self._send_time_limits()
         self._declared = None
+        self._doubted = set(self.state.running)
         for task_id in self.state.running:  # its host may have returned unheard; the reconciliation tells
             self.state.take_back(task_id)
         self._proceed()
@@ -132,6 +139,12 @@ class Engine(BuiltInFramework):
             return
         if name == LIMITS:
             self._send_time_limits()
+            return
+        if name == ROTATE:
+            self._will_rotate = False
+            self.state.pending.rotate()
+            self._declared = None
+            self._declare_demand()
             return
         if name == PACED:
             self._asked_window = None
@@ -152,7 +165,6 @@ class Engine(BuiltInFramework):
         offers = self._host_ports.usable(offers, self.now_s, unlisted=self._has_fixed_ports)
         self.state.now_s = self.now_s
         self._launch(offers)
-        self.state.sites.save(self._log_record, self.state.launched)
         self._proceed()
 
     def _launch(self, offers: Sequence[Offer]) -> None:
@@ -165,16 +177,19 @@ class Engine(BuiltInFramework):
     def _launch_instances(self, offers: Sequence[Offer]) -> None:
         window = self.state.launch_window()
         surplus = []
-        for offer, shares in zip(offers, self.state.shares(offers), strict=True):
+        for offer in offers:
             if not self.state.launch_window():
                 surplus.append(offer)
                 continue
 
-            tasks = self.state.place(offer, shares)
+            tasks = self.state.place(offer)
             self._persist_changes()
             if not tasks:
                 self.decline(offer, why=self.state.refusal(offer))
                 continue
+
+            if self.state.departs_from_offer:
+                self._declared = None
 
             ((_, operations),) = self._prepare_launches([(offer, self.state.operations(tasks))])
             self.accept(offer, operations=operations, refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
@@ -198,10 +213,13 @@ class Engine(BuiltInFramework):
             self._declared = None
 
     def _launch_gang(self, group: BatchGroup, offers: Sequence[Offer]) -> None:
-        shares = self.state.gang_shares(offers)
-        if not shares:
+        usable = {offer.agent_id: offer for offer in offers}  # a gang takes one offer of each agent
+        counts = {offer.offer_id: sum(self.state.shares(offer).values()) for offer in usable.values()}
+        if sum(counts.values()) < group.launchable():
+            # Only an offer that no rank can use gets a filter, so that the next search leaves out no other agent.
             for offer in offers:
-                why = group.gang_refusal(offer)
+                is_useless = not group.fill(offer.resources, 1)[0]
+                why = group.refusal(offer) or ("an instance does not fit" if is_useless else "")
                 self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
             return
 
@@ -212,9 +230,9 @@ class Engine(BuiltInFramework):
 
         group.ready = deque(sorted(group.ready))  # ranks follow the order of the launch
         if group.spec.checkpoint:
-            host_count = sum(any(share.values()) for share in shares)
+            host_count = sum(map(bool, counts.values()))
             group.gang_checkpoint = self.state.next_checkpoint(group, 0, host_count)
-        placed = [(offer, self.state.place(offer, share)) for offer, share in zip(offers, shares, strict=True)]
+        placed = [(offer, self.state.place(offer) if offer.offer_id in counts else []) for offer in offers]
         self.decline(offer for offer, tasks in placed if not tasks)
 
         size_bytes = sum(task_bytes(task) for _, tasks in placed for task in tasks)
@@ -248,6 +266,9 @@ class Engine(BuiltInFramework):
         if (waiting, arrivals) == self._declared and not has_opened:
             return
         self._declared = (waiting, arrivals)
+        if self.state.pending.has_unserved() and not self._will_rotate:
+            self._will_rotate = True
+            self.set_timer(ROTATE, ROTATE_S)
 
         if not waiting:
             self.suppress()
@@ -264,11 +285,16 @@ class Engine(BuiltInFramework):
             self._needs_revive = False
 
     def _demands_of(self, waiting: Sequence[PendingQueue]) -> list[Demand]:
-        if len(waiting) > MAX_SHAPES_PER_ROLE:
-            return []  # more than the master considers; no demand asks for all offers
+        return with_constraints((self._demand_of(queue), queue.head.constraints) for queue in waiting)
 
-        role = Role(self.roles[0])
-        return with_constraints((queue.head.demand(role, queue.count), queue.head.constraints) for queue in waiting)
+    def _demand_of(self, queue: PendingQueue) -> Demand:
+        demand = replace(queue.head.demand(Role(self.roles[0]), queue.count), key=queue.name)
+        if not (demand.group and queue.head.has_relations):
+            return demand
+
+        running = self._doubted & self.state.running.keys()
+        unseen = tuple(sorted(task_id for task_id in running if is_in_group(task_id, demand.group)))
+        return replace(demand, ignored_tasks=unseen, absent_peers=tuple(map(self.state.agent_of, unseen)))
 
     # -- updates ----------------------------------------------------------------------------------------------------
 
@@ -276,6 +302,10 @@ class Engine(BuiltInFramework):
         self._host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
+        if status.task_id in self._doubted:
+            self._doubted.remove(status.task_id)
+            if any(queue.head.has_relations for queue in self.state.waiting()):
+                self._declared = None
         if status.task_id in self.state.running and status.state is not TaskState.UNREACHABLE:
             self._take_back(status.task_id)
             if self._is_inconclusive(status):
@@ -387,11 +417,8 @@ class Engine(BuiltInFramework):
         if not self.has_log:
             self.state.instances.discard_changes()  # saves encoding them
         for key, data in self.state.take_changes():
-            self._log_record(key, data)
-
-    def _log_record(self, key: str, data: bytes | None) -> None:
-        if self.has_log:
-            self.persist(key, data)
+            if self.has_log:
+                self.persist(key, data)
 
     # -- checkpoints ------------------------------------------------------------------------------------------------
 
@@ -500,7 +527,7 @@ def changed_spec(spec: BatchSpec, changes: Mapping[str, Any]) -> BatchSpec:
 
 
 def _at_most(demand: Demand, count: int) -> Demand:
-    return demand if demand.gang else replace(demand, count=min(demand.count, count + demand.spare))
+    return demand if demand.gang else replace(demand, count=min(demand.count, count))
 
 
 def find_instance(state: BatchState, task_id: TaskId) -> Instance:

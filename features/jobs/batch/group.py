@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Hashable, Sequence
 from functools import cached_property
-from itertools import chain
+from itertools import chain, islice
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.constraints import Constraint, is_one_per_agent
+from mesos_actor.actors.constraints import SPREAD, Constraint, first_unmet
 from mesos_actor.features.jobs.batch.attempts import AttemptEnd
 from mesos_actor.features.jobs.batch.queue_sizer import QueueSizer
 from mesos_actor.features.jobs.placement import borrowing_refusal, fill, listed
-from mesos_actor.features.jobs.scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from mesos_actor.features.jobs.specs.dependencies import FINISHED, SAME_INDEX, Dependency
 from mesos_actor.features.jobs.specs.jobs import TaskSpec
 from mesos_actor.features.jobs.summary import task_id_of
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.ids import AgentId, Role, TaskId
+from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.values import Command, Demand, LimitWarning, Offer, Status, Task, TaskLimits
 from mesos_actor.protocol.messages.values.commands import Checkpoint
 from mesos_actor.protocol.priorities import EXCLUSIVE_LABEL
@@ -113,8 +113,14 @@ class BatchGroup:
         return self.spec.parsed_constraints("task")
 
     @cached_property
-    def placement(self) -> Placement:
-        return Placement(self.constraints, self.spec.placement)
+    def has_relations(self) -> bool:
+        return any(constraint.is_relation for constraint in self.constraints)
+
+    @property
+    def peer_group(self) -> str:
+        """The `Demand.group` of the tasks that its relations and its spread count; empty if there are no such."""
+        has_peers = self.spec.instances > 1 and (self.has_relations or self.spec.placement == SPREAD)
+        return self.spec.name if has_peers else ""
 
     @cached_property
     def grace_ms(self) -> int:
@@ -146,7 +152,7 @@ class BatchGroup:
         matters or they listen on ports.
         """
         spec = self.spec
-        if spec.gang or spec.members() or self.placement.relations:
+        if spec.gang or spec.members() or self.has_relations:
             return None
         if spec.ports or spec.fixed_ports() or spec.mounts or spec.checkpoint:
             return None
@@ -227,7 +233,9 @@ class BatchGroup:
             return "the task needs the whole host"
         if self._is_too_long_for(offer):
             return "the task's time limit is above the maximum there"
-        return self.placement.refusal(offer) or self._volume_refusal(offer)
+        if self.has_relations and not (offer.assigned or self.spec.gang):
+            return "only a leader of 0.8 or later keeps these tasks apart"
+        return first_unmet(self.constraints, offer) or self._volume_refusal(offer)
 
     def _volume_refusal(self, offer: Offer) -> str | None:
         if not self.spec.mounts:
@@ -241,97 +249,29 @@ class BatchGroup:
             return self.limit_ms > offer.max_time_limit_ms
         return task_size(self.resources) in offer.too_long_by_default
 
-    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources], waiting: int) -> list[int]:
-        """How many of `waiting` instances to launch on each offer, of which `free` is left."""
-        fitting_counts = [self._count_fitting(resources, waiting) for resources in free]
-        fitting_counts = [
-            0 if self._is_too_long_for(offer) else count for offer, count in zip(offers, fitting_counts, strict=True)
-        ]
-        fitting_counts = [
-            0 if self._volume_refusal(offer) else count for offer, count in zip(offers, fitting_counts, strict=True)
-        ]
-        if self.spec.exclusive:
-            fitting_counts = [
-                count if offer.is_whole_host else 0 for offer, count in zip(offers, fitting_counts, strict=True)
-            ]
-        if (
-            sum(fitting_counts) <= waiting and not self.placement.relations
-        ):  # all capacity is needed, so scores do not matter
-            return [0 if self.refusal(offer) else count for offer, count in zip(offers, fitting_counts, strict=True)]
-
-        counts = [0] * len(offers)
-        order = list(range(len(offers)))
-        if self.spec.placement == SPREAD:
-            order.sort(
-                key=lambda at: (fitting_counts[at], at), reverse=True
-            )  # of equal scores, the one with most capacity wins
-
-        def take(position: int) -> bool:
-            at = order[position]
-            if counts[at] >= fitting_counts[at]:
-                return False
-            counts[at] += 1
-            return True
-
-        if self.homes and not self.placement.relations:
-            positions = {
-                offers[at].agent_id: position for position, at in enumerate(order) if not self.refusal(offers[at])
-            }
-            for agents in self.homes.values():
-                if waiting and any(take(positions[agent_id]) for agent_id in agents if agent_id in positions):
-                    waiting -= 1
-        elif self.homes:  # of equal scores, the first wins
-            homes = set(chain.from_iterable(self.homes.values()))
-            order.sort(key=lambda at: offers[at].agent_id not in homes)
-
-        self.placement.choose([offers[at] for at in order], waiting, take)
-        return counts
-
-    def distribute_gang(self, offers: Sequence[Offer]) -> list[int]:
-        """Like `distribute`, for all waiting instances; empty if the offers do not hold them all."""
-        usable = {offer.agent_id: offer for offer in offers}  # a gang takes one offer of each agent
-        free = [offer.resources if usable[offer.agent_id] is offer else Resources() for offer in offers]
-
-        counts = self.distribute(offers, free, self.launchable())
-        if sum(counts) < self.launchable():
-            return []
-        return counts
-
-    def gang_refusal(self, offer: Offer) -> str:
-        """Why no instance can use the offer; empty if one can. Only such an offer may be filtered when a gang declines
-        it, so that the master's next search leaves out that agent and no other."""
-        refusal = self.refusal(offer)
-        if refusal:
-            return refusal
-        if not self._count_fitting(offer.resources, 1):
-            return "an instance does not fit"
-        return ""
-
     def demand(self, role: Role, waiting: int) -> Demand:
         """The demand of `waiting` instances."""
         spec = self.spec
-        relations = self.placement.relations
         demand = Demand(
             role,
             self.resources + port_resources(spec.fixed_ports()),
             waiting,
             gang=spec.gang,
             time_limit_ms=self.limit_ms,
-            # Under the other relations, the scheduler chooses among several hosts, and needs whole offers for that.
-            pack=spec.placement != SPREAD and all(map(is_one_per_agent, relations)),
+            pack=spec.placement != SPREAD,
             kill_grace_ms=self.grace_ms,
             picked_ports=spec.picked_ports,
             needs_ports=bool(spec.picked_ports or spec.fixed_ports()),
-            group=spec.name if relations else "",
+            group=self.peer_group,
             borrows_volumes=bool(spec.mounts),
+            preferred=tuple(islice(chain.from_iterable(self.homes.values()), MAX_FEW)),
         )
 
         if spec.exclusive:
             return replace(demand, spread=True, exclusive=True)
         if spec.gang:
-            return replace(demand, spread=bool(relations or spec.fixed_ports()), balanced=spec.placement == SPREAD)
-        if relations or self.homes:  # we need offers to choose from
-            return replace(demand, count=waiting + EXTRA_CANDIDATES, spread=True, spare=EXTRA_CANDIDATES)
+            is_apart = self.has_relations or bool(spec.fixed_ports())
+            return replace(demand, spread=is_apart, balanced=spec.placement == SPREAD)
         return replace(demand, spread=spec.placement == SPREAD)
 
     def task_id(self, index: int, attempt: int) -> TaskId:
@@ -377,7 +317,3 @@ class BatchGroup:
             rest_of_host = Resources(tuple(resource for resource in regular if resource.name in WHOLE_HOST))
             return [bundles[0] + rest_of_host], rest - rest_of_host
         return bundles, rest
-
-    def _count_fitting(self, available: Resources, most: int) -> int:
-        bundles, _ = self.fill(available, most)
-        return len(bundles)

@@ -42,7 +42,6 @@ from mesos_actor.features.jobs.specs.dependencies import (
 )
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
-from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import CANCELLED, state_of_outcome
 
@@ -94,7 +93,7 @@ class BatchOrder:
                 self.groups[name].followers.append(group)
 
         # The groups of an open batch are unrelated, so those that never fit must not hold back the rest.
-        self.pending = PendingQueues(max_served=None if self.is_open else MAX_SHAPES_PER_ROLE)
+        self.pending = PendingQueues()
         #: The task that is the instance's present attempt -> the instance.
         self.running: dict[TaskId, Instance] = {}
         #: Tasks that the batch no longer needs. The caller kills them and clears the list.
@@ -224,7 +223,7 @@ class BatchOrder:
     def _close(self, group: BatchGroup, result: str) -> None:
         """End the group. Dependencies on its instances that never ran can no longer be met."""
         group.result = result
-        group.forget("ready", "command", "placement")
+        group.forget("ready", "command")
         self._closed += 1
         if self.is_open:
             self._remove_group(group)

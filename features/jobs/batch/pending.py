@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from bisect import bisect_left, insort
 from collections import OrderedDict
 from collections.abc import Hashable
@@ -10,6 +11,7 @@ from operator import attrgetter
 
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.batch.queue_sizer import QueueSizer
+from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 
 _RANK = attrgetter("rank")
 
@@ -21,6 +23,8 @@ class PendingQueue:
 
     def __init__(self, key: Hashable) -> None:
         self.key = key
+        #: Its `Demand.key`. A dormant job's offers go to its next scheduler, which must find the same name.
+        self.name = key.spec.name if isinstance(key, BatchGroup) else f"/{zlib.crc32(repr(key).encode()):x}"
         #: In dependency order.
         self.groups: list[BatchGroup] = []
         #: How many of their instances could be launched now.
@@ -36,9 +40,7 @@ class PendingQueues:
     queue if they can. Any other has its own, because its instances are placed in relation to one another.
     """
 
-    def __init__(self, max_served: int | None) -> None:
-        #: How many queues are served at a time; None: all.
-        self._max_served = max_served
+    def __init__(self) -> None:
         self._queues: OrderedDict[Hashable, PendingQueue] = OrderedDict()
         #: The gangs and the groups that need whole hosts, in dependency order.
         self._alone: list[BatchGroup] = []
@@ -49,17 +51,22 @@ class PendingQueues:
 
     def has_unserved(self) -> bool:
         """Whether there are more queues than are served at a time."""
-        return self._max_served is not None and len(self._queues) > self._max_served
+        return len(self._queues) > MAX_SHAPES_PER_ROLE
+
+    def rotate(self) -> None:
+        """Serve other queues, in case those that are served cannot start. The oldest half keeps its planned starts."""
+        for key in list(islice(self._queues, MAX_SHAPES_PER_ROLE // 2, MAX_SHAPES_PER_ROLE)):
+            self._queues.move_to_end(key)
 
     def first(self) -> tuple[PendingQueue, ...]:
         """The queues to serve now, in dependency order. A gang waits alone and goes first, and so does a group that
-        needs whole hosts. Of more queues than `max_served`, the oldest are served."""
+        needs whole hosts. Of more queues than the leader considers, the first are served."""
         if self._alone:
             return (self._queues[self._alone[0]],)
         if len(self._queues) < 2:
             return tuple(self._queues.values())
 
-        oldest = islice(self._queues.values(), self._max_served)
+        oldest = islice(self._queues.values(), MAX_SHAPES_PER_ROLE)
         return tuple(sorted(oldest, key=lambda queue: queue.head.rank))
 
     def update(self, group: BatchGroup) -> None:

@@ -290,11 +290,7 @@ class Batch(Engine):
         if any(task_id in state.running for task_id in self._outdated):  # no agent confirms a new time limit
             return None
 
-        waiting = state.waiting()
-        demands = self._demands_of(waiting)
-        if waiting and not demands:  # it has too many shapes to declare, and must see every offer
-            return None
-        return demands
+        return None if state.pending.has_unserved() else self._demands_of(state.waiting())
 
     def _only_runs(self, task_id: TaskId) -> bool:
         known = self.tasks.get(task_id)

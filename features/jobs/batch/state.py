@@ -24,7 +24,6 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.constraints import Site, site_of
 from mesos_actor.features.jobs.batch.attempts import (
     REFUSED,
     REQUEUE_LABEL,
@@ -45,7 +44,6 @@ from mesos_actor.features.jobs.batch.output_names import output_files, result_pa
 from mesos_actor.features.jobs.batch.pending import PendingQueue
 from mesos_actor.features.jobs.batch.records import END, LEFTOVERS, Instance
 from mesos_actor.features.jobs.lost_hosts import without_host
-from mesos_actor.features.jobs.scoring import Placement, Sites, has_zone
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.jobs.specs.sidecars import launches
 from mesos_actor.features.jobs.summary import instance_of
@@ -97,24 +95,6 @@ class NewerAttempt(NamedTuple):
     """The earlier attempts of those that the log still has as running."""
 
 
-class _PlannedTasks:
-    """Counts tasks in their placements before they exist. Groups of different sizes may share a placement, and a
-    constraint such as `hostname:UNIQUE` must then hold among all that one round of offers launches."""
-
-    def __init__(self) -> None:
-        self._placements: dict[str, Placement] = {}
-
-    def add(self, placement: Placement, offer: Offer, count: int) -> None:
-        for _ in range(count):
-            name = f"planned/{len(self._placements)}"  # no task's id has a slash
-            placement.add(name, site_of(offer))
-            self._placements[name] = placement
-
-    def withdraw(self) -> None:
-        for name, placement in self._placements.items():
-            placement.remove(name)
-
-
 class BatchState(BatchOrder):
     """The whole state of one batch: places its instances on offers, and applies their status updates."""
 
@@ -132,6 +112,8 @@ class BatchState(BatchOrder):
         self._unconfirmed: set[TaskId] = set()
         #: Whether the last `place` stopped at a limit of its own, so that the rest of the offer is still useful.
         self.cut_short = False
+        #: Whether the last `place` has left the leader with a wrong idea of what waits.
+        self.departs_from_offer = False
         #: Those of its tasks that travel as ranges.
         self._arrays: list[Launch] = []
         #: What is left of the message that `place` fills.
@@ -140,7 +122,6 @@ class BatchState(BatchOrder):
         self.is_paused = False
         #: The scheduler sets it before it places tasks.
         self.now_s = 0.0
-        self.sites = Sites(kept or {})
 
         for group in self.groups.values():
             if group.spec.indexes is not None:
@@ -189,40 +170,14 @@ class BatchState(BatchOrder):
         elif not record.awaits_retry:
             for index in indexes:
                 task_id = group.task_id(index, record.attempt)
-                self._count_running(group, index, task_id, self.sites[record.agent_id])
+                self._count_running(group, index, task_id)
                 if record.state != "launched":  # its kill may not have been sent
                     self.unwanted.append(task_id)
 
         if record.state == "failed" and not self.failure:
             self.failure = f"failed: {group.spec.name}.{indexes[0]} failed before"
 
-    # -- dividing offers -------------------------------------------------------------------------------------------
-
-    def shares(self, offers: Sequence[Offer]) -> Sequence[Mapping[PendingQueue, int] | None]:
-        """For each offer, how many instances of each queue to launch there. None: as many as fit."""
-        queues = self.waiting()
-        if len(offers) == 1 and not any(queue.head.placement.relations for queue in queues):
-            return [None]
-
-        shares: list[dict[PendingQueue, int]] = [{} for _ in offers]
-        free = [offer.resources for offer in offers]
-        planned = _PlannedTasks()
-        for queue in queues:
-            if queue.head.spec.gang:
-                continue
-            for at, count in enumerate(queue.head.distribute(offers, free, queue.count)):
-                shares[at][queue] = count
-                _, free[at] = queue.head.fill(free[at], count)
-                if queue is not queues[-1]:
-                    planned.add(queue.head.placement, offers[at], count)
-
-        planned.withdraw()
-        return shares
-
-    def gang_shares(self, offers: Sequence[Offer]) -> list[dict[PendingQueue, int]]:
-        """Like `shares`, for the whole of the waiting gang and nothing else; empty if the offers do not hold it."""
-        (queue,) = self.waiting()
-        return [{queue: count} for count in queue.head.distribute_gang(offers)]
+    # -- launching -------------------------------------------------------------------------------------------------
 
     def refusal(self, offer: Offer) -> str:
         """Why the waiting instances cannot use the offer; empty if it is only too small, or none are waiting."""
@@ -232,23 +187,30 @@ class BatchState(BatchOrder):
                 return refusal
         return ""
 
-    # -- launching -------------------------------------------------------------------------------------------------
+    def shares(self, offer: Offer) -> dict[PendingQueue, int]:
+        """Return how many waiting instances of each queue the offer is for. A leader of 0.7 does not say, and its offer
+        is for as many as fit."""
+        assigned = dict(offer.assigned)
+        shares = {}
+        available = offer.resources
+        for queue in self.waiting():
+            most = min(queue.count, assigned.get(queue.name, 0) if assigned else MAX_UNCONFIRMED)
+            if most and queue.head.refusal(offer) is None:
+                bundles, available = queue.head.fill(available, most)
+                shares[queue] = len(bundles)
+        return shares
 
-    def place(self, offer: Offer, shares: Mapping[PendingQueue, int] | None = None) -> list[Task]:
-        """Return the tasks to launch on this offer, and mark them launched. Each queue gets at most its share; without
-        `shares`, as much as fits. All tasks fit in one message."""
+    def place(self, offer: Offer) -> list[Task]:
+        """Return the tasks to launch on this offer, and mark them launched. All tasks fit in one message."""
         self._arrays = []
         self._free_bytes = MAX_TASKS_BYTES
         self.cut_short = self.pending.has_unserved()
 
         tasks: list[Task] = []
         available = offer.resources
-        for queue in self.waiting():
-            most = queue.count
-            if shares is not None:
-                most = min(most, shares.get(queue, 0))
-            elif queue.head.spec.gang or queue.head.refusal(offer) is not None:
-                continue
+        shares = self.shares(offer)
+        has_homes = any(queue.head.homes for queue in shares)
+        for queue, most in shares.items():
             if most > self.launch_window() and not queue.head.spec.gang:
                 most = self.launch_window()
 
@@ -258,6 +220,8 @@ class BatchState(BatchOrder):
                 break
 
         self.cut_short |= not self.launch_window()
+        is_short = sum(shares.values()) != sum(count for _, count in offer.assigned)
+        self.departs_from_offer = self.cut_short or is_short or has_homes
         return tasks
 
     def launch_window(self) -> int:
@@ -267,9 +231,6 @@ class BatchState(BatchOrder):
     def _place_queue(self, queue: PendingQueue, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
         """Add to `tasks` an instance on each bundle, and those queued behind it. Returns whether more may follow."""
         head = queue.head
-        if head.placement.relations or has_zone(offer):
-            self.sites.note(offer)
-
         before = len(tasks)
         has_capacity = self._fill_slots(queue, offer, bundles, tasks)
 
@@ -384,14 +345,13 @@ class BatchState(BatchOrder):
 
     def _mark_launched(self, group: BatchGroup, index: int, task: Task, record: InstanceRecord) -> None:
         self.instances.put((group.spec.name, index), record)
-        self._count_running(group, index, task.task_id, self.sites[record.agent_id])
+        self._count_running(group, index, task.task_id)
         if task.command is not None and task.command.checkpoint is not None:
             group.homes.pop(index, None)
             self.lineages.note_launch(head_of(group, index), task.command.checkpoint, record.attempt, record.agent_id)
 
-    def _count_running(self, group: BatchGroup, index: int, task_id: TaskId, site: Site) -> None:
+    def _count_running(self, group: BatchGroup, index: int, task_id: TaskId) -> None:
         self.running[task_id] = (group.spec.name, index)
-        group.placement.add(task_id, site)
         group.running += 1
 
     def _array_indexes(self, group: BatchGroup, offer: Offer, bundles: Sequence[Resources]) -> list[int]:
@@ -557,7 +517,6 @@ class BatchState(BatchOrder):
         self.killed.discard(task_id)
         self._unconfirmed.discard(task_id)
         group.running -= 1
-        group.placement.remove(task_id)
 
         if (group.given_up or not group.opened) and not group.running:
             heappush(self.unsettled, group.rank)
@@ -671,7 +630,7 @@ class BatchState(BatchOrder):
             record = self._next_attempt(instance, AgentId(""))
             self._stop_waiting(group, index)
             self.instances.put(instance, replace(record, state="launched", attempt=attempt.number, end=None, why=""))
-            self._count_running(group, index, group.task_id(index, attempt.number), self.sites[record.agent_id])
+            self._count_running(group, index, group.task_id(index, attempt.number))
         if group.opened:
             self.pending.update(group)
 
@@ -688,10 +647,6 @@ class BatchState(BatchOrder):
         self.take_back(task_id)
         instance = self.running[task_id]
         self.instances.put(instance, replace(self.instances[instance], agent_id=agent_id))
-
-        placement = self.group_of(task_id).placement
-        placement.remove(task_id)
-        placement.add(task_id, self.sites[agent_id])
 
     # -- attempts that are away ------------------------------------------------------------------------------------
 
@@ -717,7 +672,6 @@ class BatchState(BatchOrder):
         group.away[index] = status
         if group.sizer is not None:
             group.sizer.apply_status(status)
-        group.placement.remove(status.task_id)
         self.observer.attempt_away(instance)
         if not group.opened:  # it is chained, and its dependency may have failed
             heappush(self.unsettled, group.rank)
@@ -740,7 +694,6 @@ class BatchState(BatchOrder):
             return False
 
         group.withdraw(index)
-        group.placement.add(task_id, self.sites[self.agent_of(task_id)])
         self.pending.update(group)
         return True
 

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, on_event, timer
 from mesos_actor.actors.master_parts.leader_term import LeaderTerm
@@ -179,7 +181,10 @@ class DormantJobs:
             framework = self._cluster.frameworks[framework_id]
             assert framework.job is not None
             max_bytes = self._jobs.max_bytes(framework.info.principal)
-            command = SetJobWait(framework_id, framework.job.next_index, self.waits[framework_id], max_bytes)
+            wait = self.waits[framework_id]
+            if not self._cluster.is_upgrade_finished:  # the woken scheduler declares its demands again
+                wait = replace(wait, demands=tuple(replace(demand, key="", preferred=()) for demand in wait.demands))
+            command = SetJobWait(framework_id, framework.job.next_index, wait, max_bytes)
 
             if not self._registry.propose(ctx, ("job-wait", self._registry.proposals), command):
                 self._timers.reset(ctx, "store-waits", RETRY_US)

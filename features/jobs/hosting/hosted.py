@@ -98,7 +98,7 @@ def _service_progress(service: Service, now_us: int) -> Progress:
     )
     pending = tuple(
         Pending("", len(instances), version.resources, _texts(version.constraints))
-        for version, instances, _ in missing[:MAX_PENDING]
+        for version, instances, _, _ in missing[:MAX_PENDING]
     )
 
     faults = []

@@ -7,29 +7,39 @@ that scales by itself has these rights only for its minimum, since its further i
 
 from __future__ import annotations
 
-from collections import Counter
+import zlib
 from collections.abc import Container, Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import chain, islice
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.constraints import Constraint, Operator, parse_constraint
-from mesos_actor.features.jobs.scoring import EXTRA_CANDIDATES
+from mesos_actor.actors.constraints import SPREAD, Constraint, parse_constraint
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.instances import ServiceInstance
+from mesos_actor.features.jobs.service.instances import ServiceInstance, holder_of
 from mesos_actor.features.jobs.service.state import Missing
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.protocol.ids import AgentId, Role, TaskId
+from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.scheduler import InstanceCapacity
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Resources, port_resources
 
 MAX_DEMAND_HOMES = 10
 """The most agents with volumes that one demand names. The other instances follow once those run."""
-MAX_IGNORED_TASKS = 100
-"""The most tasks under replacement that a demand tells the master to ignore. With more tasks being replaced at once,
-the master does not count the service's relations.
+MAX_SUCCESSORS = 16
+"""The most successors that a service with relations asks for at a time. Each has a demand of its own, because it may be
+near the task that it replaces, and near no other.
 """
+_ANYWHERE = AgentId("")
+
+
+class Wish(NamedTuple):
+    """A demand with its constraints, and the instances that it is for."""
+
+    demand: Demand
+    constraints: Sequence[Constraint]
+    missing: Missing
 
 
 class ServiceDemands:
@@ -131,22 +141,18 @@ class ServiceDemands:
             if rest:
                 yield InstanceCapacity(holder.agent_id, rest)
 
-    def demands(
-        self, groups: Sequence[Missing], refused: Container[int] = ()
-    ) -> list[tuple[Demand, Sequence[Constraint]]]:
-        """Return the demands for these instances with their constraints, the replacements first. The other instances of
-        `refused` versions ask only for capacity that is free."""
-        found: list[tuple[Demand, Sequence[Constraint]]] = []
-        for group in groups:
-            replacing = [instance for instance in group.instances if self._is_replacement(instance)]
-            added = [instance for instance in group.instances if not self._is_replacement(instance)]
-            if replacing:
-                found += self._demands_of(group.version, replacing, is_replacement=True)
-            if added:
-                for demand, constraints in self._demands_of(group.version, added, is_replacement=False):
-                    spare = demand.count if group.version.number in refused else demand.spare
-                    found.append((replace(demand, spare=spare), constraints))
-        return sorted(found, key=lambda pair: not pair[0].is_replacement)
+    def wishes(self, groups: Sequence[Missing], refused: Container[int] = ()) -> list[Wish]:
+        """Return the demands for these instances, the replacements first. The other instances of `refused` versions ask
+        only for capacity that is free."""
+        found: list[Wish] = []
+        for is_replacement in (True, False):
+            for group in groups:
+                instances = [each for each in group.instances if self._is_replacement(each) is is_replacement]
+                for wish in self._wishes_of(group._replace(instances=instances), is_replacement=is_replacement):
+                    is_spare = group.version.number in refused and not is_replacement
+                    demand = replace(wish.demand, spare=wish.demand.count) if is_spare else wish.demand
+                    found.append(wish._replace(demand=demand))
+        return found
 
     def _is_replacement(self, instance: ServiceInstance) -> bool:
         # Until the service has become smaller, it would only lose the capacity again before the next successor is
@@ -158,78 +164,90 @@ class ServiceDemands:
             return instance.index in self._owners
         return instance.successor is None or self._state.now_us >= self._state.successors_queue_until_us()
 
-    def _demands_of(
-        self, version: Version, instances: list[ServiceInstance], *, is_replacement: bool
-    ) -> Iterator[tuple[Demand, Sequence[Constraint]]]:
+    def _wishes_of(self, group: Missing, *, is_replacement: bool) -> Iterator[Wish]:
         """The demands for these instances of one version. An instance with a volume asks only for the host of that
         volume. An instance that may not create its volume yet would decline every host, so it asks only for free
         capacity, and nothing is preempted or rented for it.
         """
         spec = self._state.spec
-        demand = Demand(
-            Role(spec.role), version.shape, 0, picked_ports=version.spec.picked_ports, is_replacement=is_replacement
+        version = group.version
+        kind = "next" if group.are_successors else "new"
+        common = Demand(
+            Role(spec.role),
+            version.shape,
+            0,
+            picked_ports=version.spec.picked_ports,
+            is_replacement=is_replacement,
+            needs_lasting_host=spec.needs_lasting_host,
+            key=f"{version.number}/{kind}/{is_replacement:d}",
         )
-        anywhere = count = len(instances)
-        if spec.instances > 1:
-            count += EXTRA_CANDIDATES
 
-        unnamed_homes: set[AgentId | None] = set()  # only the demand for any host gets their offers
-        if spec.volumes:
-            homes = Counter(self._homes.get(instance.index) for instance in instances)
-            homeless = homes.pop(None, 0)
-            anywhere = sum(
-                instance.index in self._may_create and instance.index not in self._homes for instance in instances
-            )
-            for home, at_home in islice(homes.items(), MAX_DEMAND_HOMES):
-                count -= at_home
-                yield replace(demand, count=at_home), (parse_constraint(f"agent=={home}"),)
-            unnamed_homes.update(islice(homes, MAX_DEMAND_HOMES, None))
-            if not homeless and not unnamed_homes:
-                return  # there is no choice, for which further candidates would be of use
+        def wish(name: str, instances: list[ServiceInstance], demand: Demand, *constraints: Constraint) -> Wish:
+            demand = replace(demand, count=len(instances), key=f"{demand.key}/{name}")
+            return Wish(demand, constraints, group._replace(instances=instances))
 
-        if count:
-            demand = replace(demand, count=count, spread=True, spare=count - anywhere)
-            demand = replace(demand, needs_lasting_host=spec.needs_lasting_host)
-            constraints = version.constraints
-            if version.borrowed:
-                home = self._mount_homes.get(version.borrowed[0].volume_id)
-                constraints += (parse_constraint(f"agent=={home}"),)
-            yield self._with_peers(demand, version, instances, self._absent_peers(unnamed_homes)), constraints
+        by_home: dict[AgentId, list[ServiceInstance]] = {}
+        for instance in group.instances:
+            by_home.setdefault(self._homes.get(instance.index, _ANYWHERE), []).append(instance)
+        homeless = by_home.pop(_ANYWHERE, [])
+        for home, instances in islice(by_home.items(), MAX_DEMAND_HOMES):
+            yield wish(home, instances, common, parse_constraint(f"agent=={home}"))
+        if further := [each for instances in islice(by_home.values(), MAX_DEMAND_HOMES, None) for each in instances]:
+            homes = tuple(self._homes[instance.index] for instance in further[:MAX_FEW])
+            yield wish("homes", further, replace(common, spare=len(further), preferred=homes))
 
-    def _with_peers(
-        self, demand: Demand, version: Version, instances: list[ServiceInstance], absent: tuple[AgentId, ...]
-    ) -> Demand:
-        """Tell the master which running tasks and `absent` instances count for relations, as in `InstanceCounts`.
+        constraints = version.constraints
+        if version.borrowed:
+            constraints += (parse_constraint(f"agent=={self._mount_homes.get(version.borrowed[0].volume_id)}"),)
+        is_each_alone = group.are_successors and version.has_relations
+        for instances in ([each] for each in homeless[:MAX_SUCCESSORS]) if is_each_alone else filter(None, [homeless]):
+            demand = self._for_any_host(common, version, instances)
+            yield wish(str(instances[0].index) if is_each_alone else "any", instances, demand, *constraints)
 
-        The master may count fewer tasks than the scheduler does, and then offers a host in vain. It must never keep a
-        host from the service that the scheduler would take, and under GROUP_BY every miscount could do that.
-        """
+    def _for_any_host(self, demand: Demand, version: Version, instances: list[ServiceInstance]) -> Demand:
+        """Add how the hosts of these instances are to be chosen, and which tasks count for that."""
         state = self._state
-        relations = [constraint for constraint in version.constraints if constraint.is_relation]
-        versions = filter(None, (state.wanted, state.former))
-        has_other_constraints = bool(state.behind) and any(
-            other.constraints != version.constraints for other in versions
+        spec = state.spec
+        rooms = (instance.room.agent_id for instance in instances if instance.room is not None and not instance.task_id)
+        own = (instance.agent_id for instance in instances if spec.every_host)
+        down = (instance for instance in self._watched if not instance.task_id and instance.index in state.members)
+        homes = tuple(self._homes[instance.index] for instance in down if instance.index in self._homes)
+        ignored = dict.fromkeys([*(instance.task_id for instance in instances), *state.moving, *state.leaving])
+        unseen: dict[TaskId, AgentId] = {}
+        if version.has_relations:
+            ignored |= dict.fromkeys(self._unrelated_tasks(version))
+            unseen = {task_id: agent_id for task_id, agent_id in self._unseen_tasks() if task_id not in ignored}
+
+        return replace(
+            demand,
+            spread=spec.placement == SPREAD,
+            pack=spec.placement != SPREAD,
+            spare=sum(bool(spec.volumes) and instance.index not in self._may_create for instance in instances),
+            preferred=tuple(islice(filter(None, chain(rooms, own)), MAX_FEW)),
+            group=spec.name if spec.instances > 1 or version.has_relations else "",
+            ignored_tasks=tuple(filter(None, ignored | unseen)),
+            absent_peers=(*homes, *unseen.values()),
+            # An offer that was made without knowing of a volume must not place an instance beside it.
+            key=f"{demand.key}/{zlib.crc32(' '.join(homes).encode()):x}" if version.has_relations else demand.key,
         )
-        if not relations or has_other_constraints:
-            return demand
 
-        replaced = [
-            instance.task_id for instance in self._watched if instance.task_id and instance.successor is not None
-        ]
-        replaced += [instance.task_id for instance in instances if instance.task_id]
-        ignored: dict[TaskId, None] = dict.fromkeys([*replaced, *state.moving, *state.leaving])
+    def _unrelated_tasks(self, version: Version) -> Iterator[TaskId]:
+        """Yield the tasks that relations do not count. So an update can always reach its new constraints, and an
+        instance counts only once on a host."""
+        state = self._state
+        versions = filter(None, (state.wanted, state.former))
+        others = {other.number for other in versions if other.constraints != version.constraints}
+        if others and state.behind:
+            yield from (instance.task_id for instance in state.slots() if instance.version in others)
+        for instance in self._watched:
+            successor = instance.successor
+            if successor is not None and state.version in others:
+                yield successor.task_id
+            elif successor is not None and successor.agent_id == instance.agent_id:
+                yield instance.task_id
 
-        is_exact = len(set(replaced)) <= 1 and not (state.spec.volumes or state.spec.at_most_one)
-        is_exact = is_exact and not any(instance.successor and instance.successor.task_id for instance in self._watched)
-        has_grouping = any(relation.operator is Operator.GROUP_BY for relation in relations)
-        if len(ignored) > MAX_IGNORED_TASKS or (has_grouping and not is_exact):
-            return demand
-        return replace(demand, group=state.spec.name, ignored_tasks=tuple(ignored), absent_peers=absent)
-
-    def _absent_peers(self, excluded: Container[AgentId | None]) -> tuple[AgentId, ...]:
-        """The agents of the volumes whose instances have no task, one for each instance, except the `excluded`
-        agents."""
-        members = self._state.members
-        down = (instance.index for instance in self._watched if not instance.task_id and instance.index in members)
-        homes = (self._homes[index] for index in down if index in self._homes)
-        return tuple(islice((home for home in homes if home not in excluded), MAX_IGNORED_TASKS))
+    def _unseen_tasks(self) -> Iterator[tuple[TaskId, AgentId]]:
+        """Yield the tasks that keep their slots, although the leader may not know of them."""
+        state = self._state
+        for task_id in sorted((state.unconfirmed | state.cut_off) & state.by_task.keys()):
+            yield task_id, holder_of(state.by_task[task_id], task_id).agent_id

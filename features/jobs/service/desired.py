@@ -12,8 +12,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.actors.constraints import Operator
-from mesos_actor.features.jobs.scoring import SPREAD
+from mesos_actor.actors.constraints import SPREAD, Operator
 from mesos_actor.features.jobs.service.instances import (
     ServiceInstance,
     ServiceInstances,

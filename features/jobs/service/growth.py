@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from mesos_actor.actors.constraints import Constraint, first_unmet, parse_constraint
 from mesos_actor.features.jobs.placement import fill
+from mesos_actor.features.jobs.service.assignment import GROWTH
 from mesos_actor.features.jobs.service.demands import MAX_DEMAND_HOMES
 from mesos_actor.features.jobs.service.instances import Growth, ServiceInstance
 from mesos_actor.features.jobs.service.state import ServiceState
@@ -95,7 +96,14 @@ class GrowingInstances:
         """Yield the demands for what is awaited, each with its constraints."""
         role = Role(self._state.spec.role)
         for need in self._needs[:MAX_DEMAND_HOMES]:
-            demand = Demand(role, need.shape, 1, picked_ports=need.picked_ports, is_replacement=True)
+            demand = Demand(
+                role,
+                need.shape,
+                1,
+                picked_ports=need.picked_ports,
+                is_replacement=True,
+                key=f"{GROWTH}{need.instance.index}",
+            )
             yield demand, (parse_constraint(f"agent=={need.instance.agent_id}"),)
 
     def apply_offer(self, offer: Offer) -> bool:

@@ -25,8 +25,8 @@ from mesos_actor.features.jobs.lost_hosts import (
     with_host,
     without_host,
 )
-from mesos_actor.features.jobs.scoring import Sites
 from mesos_actor.features.jobs.service.crashes import Crash, CrashLog
+from mesos_actor.features.jobs.service.sites import Sites
 from mesos_actor.features.jobs.service.version import MAIN, Version
 from mesos_actor.features.jobs.specs.services import STOP_FIRST, ServiceSpec
 from mesos_actor.protocol.backoff import Backoff
@@ -320,8 +320,6 @@ class ServiceInstances:
         self._first_behind = 0
         #: Includes every member that has a successor, recent failures or no healthy task.
         self._watched: set[int] = set()
-        #: The slots that have changed since placement last counted them.
-        self.uncounted: set[int] = set()
         for key, data in kept.items():
             if key.startswith("copy/"):
                 self._restore(msgspec.msgpack.decode(data, type=ServiceInstance))
@@ -382,7 +380,6 @@ class ServiceInstances:
             else:
                 indexes.discard(instance.index)
 
-        self.uncounted.add(instance.index)
         if instance.index in self.behind:
             self._first_behind = min(self._first_behind, instance.index)
 

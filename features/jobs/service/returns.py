@@ -7,8 +7,9 @@ own again.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
+from mesos_actor.actors.constraints import Site, is_too_near
 from mesos_actor.features.jobs.lost_hosts import without_host
 from mesos_actor.features.jobs.service.drain import MovableService
 from mesos_actor.features.jobs.service.instances import ServiceInstance, Successor, holder_of, move_task
@@ -65,6 +66,20 @@ class ReturningService(MovableService):
             instance.away = None
             self._persist(instance)
         return super().apply_status(status, now_us)
+
+    def is_far_enough(self, instance: ServiceInstance, agent_id: AgentId, homes: Mapping[int, AgentId]) -> bool:
+        """Whether a task of this slot on the agent would keep its distances to the other slots, which count at their
+        tasks or else at their volumes' `homes`."""
+        version = self.version_for(instance)
+        peers: list[Site] = []
+        for other in self.slots() if version.has_relations else ():
+            agents = set()
+            if other is not instance and self.version_for(other).constraints == version.constraints:
+                agents.add(other.agent_id or homes.get(other.index))
+            if other is not instance and other.successor and self.wanted.constraints == version.constraints:
+                agents.add(other.successor.agent_id)
+            peers += (self.sites[agent] for agent in agents if agent)
+        return not any(is_too_near(constraint, self.sites[agent_id], peers) for constraint in version.constraints)
 
     def apply_return(self, instance: ServiceInstance, status: Status, is_welcome: bool) -> None:
         """Process the news of a task that is away from this slot, before `apply_status`.

@@ -16,6 +16,7 @@ from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import with_constraints
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S
 from mesos_actor.features.jobs.placement import HostPorts
+from mesos_actor.features.jobs.service.assignment import PROBE, Assignment
 from mesos_actor.features.jobs.service.autoscaler import Autoscaler, Reading
 from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.desired import differences
@@ -24,7 +25,6 @@ from mesos_actor.features.jobs.service.hosts import MatchingHosts
 from mesos_actor.features.jobs.service.image_pulls import POLL_US, PULL, ImagePulls
 from mesos_actor.features.jobs.service.instances import ServiceInstance, is_over
 from mesos_actor.features.jobs.service.mounts import QUERY, ServiceMounts
-from mesos_actor.features.jobs.service.plan import InstanceCounts, ServicePlan, SpreadWait
 from mesos_actor.features.jobs.service.probe_task import ProbeTask
 from mesos_actor.features.jobs.service.refusals import RefusedVersions
 from mesos_actor.features.jobs.service.returns import ReturningService
@@ -130,7 +130,6 @@ class Service(BuiltInFramework):
         self.refused_versions = RefusedVersions()
         self.host_ports = HostPorts()
         self.hosts = MatchingHosts()
-        self.spread_wait = SpreadWait()
         self._load({})
 
     def _load(self, kept: Mapping[str, bytes]) -> None:
@@ -148,7 +147,6 @@ class Service(BuiltInFramework):
         self.state.may_stop = self.permits.may_stop
         self.autoscaler = Autoscaler(self.state, kept, self.persist)
         self.probe_task = ProbeTask(self.state, kept, self.persist)
-        self.counts = InstanceCounts(self.state, self.volumes.homes)
 
     # -- the framework ----------------------------------------------------------------------------------------------
 
@@ -213,7 +211,6 @@ class Service(BuiltInFramework):
                 self._proceed()
         elif self.state.spec.volumes:
             if self.volumes.apply_rows(result):
-                self.state.uncounted.update(instance.index for instance in self.state.watched())
                 self.declared = None
             self._proceed()
 
@@ -262,46 +259,38 @@ class Service(BuiltInFramework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         offers = self._place_probe_task(self.host_ports.usable(offers, self.now_s))
-        offers = self._decline_draining(self._decline_ephemeral(offers))
         now_us = self._now_us()
-        max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
         missing = self.state.missing(now_us)
+        wishes = self._demands().wishes(missing or self.state.seeking_capacity())
+        assignment = Assignment(wishes, self.volumes.homes, self.volumes.may_create)
+        for offer in self._decline_draining(offers):
+            share = assignment.share_of(offer)
+            if share and (self.state.wanted.has_relations or offer.attributes.get("zone") is not None):
+                self.state.sites.note(offer)
+            if (
+                share and not missing
+            ):  # a `stop-first` instance on a draining agent would fit here, so it may be stopped
+                self.state.note_capacity(share[0].instances[0], offer.agent_id)
+                share = []
 
-        # An instance that has a volume can run only where that is. The plan slots the others.
-        at_home: list[list[Missing]] = [[] for _ in offers]
-        unbound = missing
-        if self.state.spec.volumes:
-            at_home, unbound = self.volumes.split(missing, offers)
-
-        homes = set(self.volumes.homes.values())
-        for offer in offers:
-            if offer.agent_id in homes:
-                # No plan chose the agent of an adopted volume, but constraints count it.
-                self.counts.remember_site(offer)
-        if not missing:
-            self._look_for_capacity(offers)
-
-        plan = ServicePlan(self.counts, offers, max_per_agent, unbound)
-        for position, offer in enumerate(offers):
-            refuse_s = DEFAULT_REFUSE_S
-            if position in plan.deferred:
-                refuse_s = (self.spread_wait.until_us - now_us) / 1_000_000
-
-            operations = self._place(offer, [*at_home[position], *plan.shares[position]], now_us)
+            operations = self._place(offer, share, now_us)
             self._persist_changes()
             if operations:
-                self.accept(offer, operations=operations, refuse_s=refuse_s)
-            elif self.growing.apply_offer(offer):
+                self.accept(offer, operations=operations)
+                self.declared = None  # the leader takes all that the offer was for as launched
+            elif self.growing.apply_offer(offer) or assignment.is_outdated(offer):
                 self._declare_demand(now_us)  # first, so that the capacity is kept from the moment it comes back
                 self.decline(offer, refuse_s=0)
-            elif not unbound and self.volumes.are_in_use(at_home[position]):
+            elif self.volumes.are_in_use(share):
                 self.decline(offer, VOLUME_REFUSE_S, why=self._volume_refusal())
             else:
-                if position not in plan.deferred:
-                    refuse_s = self._next_refusal_s(now_us)
-                self.decline(offer, refuse_s, why=plan.refusals[position] or self._volume_refusal())
+                why = next(filter(None, (group.version.refusal(offer) for group in share)), "")
+                self.decline(offer, self._next_refusal_s(now_us), why=why or self._volume_refusal())
         self.state.sites.save(self.persist, self._occupied)
         self._proceed()
+
+    def _demands(self) -> ServiceDemands:
+        return ServiceDemands(self.state, self.volumes.homes, self.mounts.homes, self.volumes.may_create)
 
     def _next_refusal_s(self, now_us: int) -> float:
         """Return for how long to decline an offer. While nothing changes, a host is offered after 5, 15, 35, 55 s."""
@@ -317,20 +306,12 @@ class Service(BuiltInFramework):
             return offers
 
         for offer in offers:
-            task = self.probe_task.place(version, offer)
+            task = self.probe_task.place(version, offer) if PROBE in dict(offer.assigned) else None
             if task is not None:
                 self.accept(offer, [task], refuse_s=0)
+                self.declared = None
                 return [other for other in offers if other is not offer]
         return offers
-
-    def _decline_ephemeral(self, offers: Sequence[Offer]) -> Sequence[Offer]:
-        """Decline the offers of ephemeral hosts if the service needs a lasting one. Returns the other offers."""
-        if not self.state.spec.needs_lasting_host:
-            return offers
-        self.decline(
-            [offer for offer in offers if offer.is_ephemeral], why="the service needs a host that is not ephemeral"
-        )
-        return [offer for offer in offers if not offer.is_ephemeral]
 
     def _decline_draining(self, offers: Sequence[Offer]) -> Sequence[Offer]:
         """Decline the offers of hosts that the service is leaving, where it would stop a new instance at once. Such an
@@ -343,14 +324,6 @@ class Service(BuiltInFramework):
             if offer.agent_id in draining:
                 self.decline(offer, why="the service has not yet heard that the host's drain is over")
         return [offer for offer in offers if offer.agent_id not in draining]
-
-    def _look_for_capacity(self, offers: Sequence[Offer]) -> None:
-        """Try whether a `stop-first` instance on a draining agent would fit elsewhere, so that it may be stopped."""
-        for seeker in self.state.seeking_capacity():
-            plan = ServicePlan(self.counts, offers, max_per_agent=0, missing=[seeker])
-            for offer, share in zip(offers, plan.shares, strict=True):
-                if share:
-                    self.state.note_capacity(seeker.instances[0], offer.agent_id)
 
     def _place(self, offer: Offer, share: Sequence[Missing], now_us: int) -> list[Launch]:
         if self.state.spec.volumes:
@@ -477,7 +450,7 @@ class Service(BuiltInFramework):
     def _apply_return(self, instance: ServiceInstance, status: Status) -> None:
         """Take back an instance that was away, unless another instance has been put where this one breaks a
         distance."""
-        is_welcome = self.counts.is_far_enough(instance, status.agent_id)
+        is_welcome = self.state.is_far_enough(instance, status.agent_id, self.volumes.homes)
         self.state.apply_return(instance, status, is_welcome)
         if self.state.spec.every_host and status.state is not TaskState.UNREACHABLE:
             self.hosts = MatchingHosts()  # a list that is under way may lack the host
@@ -703,8 +676,6 @@ class Service(BuiltInFramework):
 
         now_us = self._now_us()
         needs_offers = self._declare_demand(now_us)
-        if not needs_offers:
-            self.spread_wait = SpreadWait()
 
         self.wake_us = 0
         wake_us = self.state.next_wake_us(now_us)
@@ -737,12 +708,14 @@ class Service(BuiltInFramework):
         if probe is not None:
             summary.append((probe.number, 0))
 
-        wishes = ServiceDemands(self.state, self.volumes.homes, self.mounts.homes, self.volumes.may_create)
-        pairs = wishes.demands(groups, self.refused_versions.paused(now_us))
+        wanted = self._demands()
+        pairs = [
+            (wish.demand, wish.constraints) for wish in wanted.wishes(groups, self.refused_versions.paused(now_us))
+        ]
         if probe is not None:
-            pairs.append((Demand(Role(self.spec.role), probe.resources, 1), probe.constraints))
+            pairs.append((Demand(Role(self.spec.role), probe.resources, 1, key=PROBE), probe.constraints))
         demands = with_constraints([*self.growing.demands(), *pairs])
-        capacities = wishes.kept_capacity(missing)
+        capacities = wanted.kept_capacity(missing)
         identities = self.volumes.identities.declaration() if self.state.spec.volumes else None
 
         # Offers stop before the demand is withdrawn, because a framework without demand is offered everything.

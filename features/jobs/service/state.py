@@ -62,6 +62,7 @@ class Missing(NamedTuple):
     version: Version
     instances: list[ServiceInstance]
     launch: Callable[[ServiceInstance, Version, Spot], Task]
+    are_successors: bool = False
 
 
 class ServiceState(DesiredService):
@@ -72,6 +73,8 @@ class ServiceState(DesiredService):
         #: Tasks without news since the leader was lost. Until it comes, no ready instance is replaced and no rollout
         #: ends.
         self.unconfirmed: set[TaskId] = set()
+        #: With `at_most_one`, the tasks that keep their slots although their hosts are unreachable.
+        self.cut_off: set[TaskId] = set()
         #: A task of the new version that was healthy and is unready -> since when.
         self.relapsed: dict[TaskId, int] = {}
         #: Returns why `stop-first` could not replace this ready instance yet; empty if it could.
@@ -583,7 +586,7 @@ class ServiceState(DesiredService):
         if not waiting:
             return groups
 
-        successors = Missing(self.wanted, waiting, self._launch_successor)
+        successors = Missing(self.wanted, waiting, self._launch_successor, are_successors=True)
         return [successors, *groups] if self.are_further_instances_spare else [*groups, successors]
 
     @property
@@ -605,7 +608,7 @@ class ServiceState(DesiredService):
         if share is None:
             share = self.missing(now_us)
 
-        for version, instances, launch in share:
+        for version, instances, launch, _ in share:
             if version.refusal(offer) is None:
                 bundles, available, free_bytes = version.fit(available, len(instances), free_bytes)
                 for instance, bundle in zip(instances, bundles, strict=False):
@@ -634,7 +637,9 @@ class ServiceState(DesiredService):
         self.unconfirmed.discard(status.task_id)
         task_id, part = part_of(status.task_id)
         # The instance keeps its slot, and serves nobody. That of an `every_host` service moves to no other host anyway.
+        self.cut_off.discard(status.task_id)
         if self.spec.at_most_one and not self.spec.every_host and status.state is TaskState.UNREACHABLE:
+            self.cut_off.add(status.task_id)
             text = f"{CUT_OFF}: {command('gone', status.agent_id)}"
             status = replace(status, state=TaskState.RUNNING, healthy=False, source=Source.AGENT, message=text)
 

@@ -66,6 +66,7 @@ class Version:
         # An instance with a volume can run nowhere else, so no other may take its fixed ports while it is down.
         if spec.every_host or (spec.volumes and spec.fixed_ports()):
             self.constraints += (ONE_PER_AGENT,)
+        self.has_relations = any(constraint.is_relation for constraint in self.constraints)
 
         self.limits = spec.task_limits(where)
         self.checks = spec.checks(where)

@@ -256,23 +256,11 @@ class ServiceVolumes:
 
     # -- launching
 
-    def split(self, missing: Sequence[Missing], offers: Sequence[Offer]) -> tuple[list[list[Missing]], list[Missing]]:
-        """Return (for each offer, the missing instances whose home it is; the instances that may be placed
-        anywhere)."""
-        at_home = [self._at_home_on(offer.agent_id, missing) for offer in offers]
-        anywhere = _filter_instances(
-            missing, lambda instance: instance.index in self.may_create and instance.index not in self.homes
-        )
-        return at_home, anywhere
-
-    def _at_home_on(self, agent_id: AgentId, missing: Sequence[Missing]) -> list[Missing]:
-        return _filter_instances(missing, lambda instance: self.homes.get(instance.index) == agent_id)
-
     def place(self, offer: Offer, share: Sequence[Missing]) -> Iterator[Launch]:
         """Launch the instances of `share` that fit, each after the operations that create or resize its volume."""
         free = offer.resources
         free_bytes = MAX_TASKS_BYTES
-        for version, instances, launch in share:
+        for version, instances, launch, _ in share:
             for instance in filter(_is_idle, instances[: MAX_INSTANCES_PER_OFFER // len(version.spec.volumes)]):
                 try:
                     plan, volume = self._plan_volumes(offer, free, version, instance)
@@ -380,8 +368,3 @@ def _doubt(agents: Sequence[AgentId], silent_hosts: Sequence[str]) -> str:
 
 def _is_idle(instance: ServiceInstance) -> bool:
     return not instance.task_id and not (instance.successor is not None and instance.successor.task_id)
-
-
-def _filter_instances(missing: Sequence[Missing], wanted: Callable[[ServiceInstance], bool]) -> list[Missing]:
-    chosen = (group._replace(instances=list(filter(wanted, group.instances))) for group in missing)
-    return [group for group in chosen if group.instances]

@@ -14,9 +14,8 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from mesos_actor.actors.constraints import is_one_per_agent
+from mesos_actor.actors.constraints import PACK, is_one_per_agent
 from mesos_actor.features.jobs.batch.output_names import DISCARD, file_name, name_values, pattern_error
-from mesos_actor.features.jobs.scoring import PACK
 from mesos_actor.features.jobs.specs.conversion import convert
 from mesos_actor.features.jobs.specs.dependencies import SAME_INDEX, Dependency, parse_dependency
 from mesos_actor.features.jobs.specs.fields import (

@@ -112,7 +112,8 @@ class Demand(Value, frozen=True):
     count: int
     """The number of such tasks."""
     spread: bool = False
-    """True: offer a separate agent for each task, if available. False: offer only as many agents as the tasks need."""
+    """True: offer a separate agent for each task, if available. False: offer only as many agents as the tasks need.
+    With `key`, each task goes to the zone and then the agent with the fewest tasks of `group`."""
     gang: bool = False
     """True: all demands of the role are one gang, which is offered resources for all its tasks at once, or nothing.
     With `spread`, each task needs a separate agent."""
@@ -138,8 +139,9 @@ class Demand(Value, frozen=True):
     """True: no ephemeral host will do, as for a task with a volume."""
     group: Id[str] = ""
     """Relations such as `rack:UNIQUE` count the framework's running tasks whose ids are `GROUP.INDEX` or
-    `GROUP.INDEX.ATTEMPT`. Empty: relations hold only among the tasks of this demand."""
-    ignored_tasks: Few[Id[TaskId]] = ()
+    `GROUP.INDEX.ATTEMPT`. A first `*` stands for any beginning. Empty: relations hold only among the tasks of this
+    demand."""
+    ignored_tasks: Many[Id[TaskId]] = ()
     """The running tasks that relations do not count, because these tasks will replace them."""
     is_replacement: bool = False
     """True: the tasks replace instances of a submitted service, and go before the queue. Ignored for other
@@ -149,8 +151,13 @@ class Demand(Value, frozen=True):
     balanced: bool = False
     """True: a gang that consists of this demand gets as many zones and agents as have free capacity. Unlike with
     `spread`, its tasks share agents if there are too few."""
-    absent_peers: Few[Id[AgentId]] = ()
-    """For each member of `group` that has no task now, the agent to which it will return. Relations count it there."""
+    absent_peers: Many[Id[AgentId]] = ()
+    """For each member of `group` whose task the leader cannot see, its agent. Relations count it there."""
+    key: Id[str] = ""
+    """A name for this demand. If all demands of a role have one, the leader places each task, and `Offer.assigned` says
+    which an offer is for. They count as launched when it is accepted, so declare again after launching fewer."""
+    preferred: Few[Id[AgentId]] = ()
+    """With `key`: the agents to try first, each for as many tasks as it is named."""
 
 
 class Unavailability(Value, frozen=True):
@@ -211,6 +218,8 @@ class Offer(Value, frozen=True):
     """Whether the host takes only tasks that borrow one of those. See `Demand.borrows_volumes`."""
     release: Id[str] = str(releases.FIRST_ROLLING)
     """The newest release of mesos-actor, such as `0.6`, whose keys all work on the host."""
+    assigned: Few[tuple[Id[str], int]] = ()
+    """Each `Demand.key` that the offer is for, with the number of tasks."""
 
 
 class Launch(Value, frozen=True):

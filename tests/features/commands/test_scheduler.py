@@ -101,7 +101,7 @@ def test_ended_commands_leave_nothing_in_the_engine_and_nothing_is_logged() -> N
         bench.result(run)
 
     state = bench.user.state
-    assert not (state.groups or state.running or bench.user.runs or bench.user._placements or bench.user.kept)
+    assert not (state.groups or state.running or bench.user.runs or bench.user.kept)
     assert state.instances._records == [None, None]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from mesos_actor import Framework
 from mesos_actor.actors.agent_parts.oversubscription import Oversubscription
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.features.mesos_api.conversion.translation import resources_of
@@ -111,6 +112,6 @@ def test_revocable_resources_offered_to_everybody_are_found(monkeypatch: pytest.
     monkeypatch.setattr(Host, "offerable", lambda self, client: (self.free, self.free_vector))
     sim = lending()
     sim.run(5)
-    submit(sim, 1, 1, placement="spread")
+    sim.add_framework(Framework)  # it declares no demand, and so is offered all of a host
     with pytest.raises(InvariantViolation, match="only-spare-resources-are-lent"):
         sim.run(1)

@@ -9,7 +9,6 @@ import pytest
 from mesos_actor.actors.master_parts.scheduling import matching
 from mesos_actor.actors.master_parts.sharing.host_facts import MasterFacts
 from mesos_actor.features.jobs.batch.scheduler import Batch
-from mesos_actor.features.jobs.scoring import Sites
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
@@ -76,9 +75,8 @@ def test_a_limit_outlives_the_scheduler_and_is_explained() -> None:
     assert texts[sim.agents[3].agent_id] == "zone:MAX_PER:2: no further task may run in zone b"
 
 
-def test_the_judge_finds_a_scheduler_that_forgets_its_sites(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Sites, "save", lambda *_: None)
-    monkeypatch.setattr(MasterFacts, "peers", lambda *_: ())  # or the master would not offer the full zones
+def test_the_judge_finds_a_leader_that_forgets_the_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(MasterFacts, "peers", lambda *_: ())
     assert "placement-holds" in promises_broken_in(test_a_limit_outlives_the_scheduler_and_is_explained)
 
 

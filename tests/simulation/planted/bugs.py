@@ -851,8 +851,8 @@ FIRST_CONTACT = (
         "jobs",
         "An instance whose unreachable host returns stays in the queue, and is launched a second time.",
         "features.jobs.batch.state",
-        old="        group.withdraw(index)\n        group.placement.add(",
-        new="        group.placement.add(",
+        old="        group.withdraw(index)\n        self.pending.update(group)\n        return True",
+        new="        self.pending.update(group)\n        return True",
     ),
     Bug(
         "retry-keeps-awaiting-flag",

@@ -1,4 +1,5 @@
-"""Chooses the hosts for declared demand in one run: best fit among the hosts on which a task fits.
+"""Chooses the hosts for declared demand in one run: best fit among the hosts on which a task fits, or else the order
+of ranking.py. The built-in schedulers launch what their offers say, so no other code places their tasks.
 
 A gang gets resources for all of its tasks at once, or nothing. It never holds a part while it waits for the rest, so
 two gangs cannot deadlock.
@@ -8,16 +9,18 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from operator import add, attrgetter, sub
 
 import msgspec
 
+from mesos_actor.actors.master_parts.scheduling.allocation import Allocation
 from mesos_actor.actors.master_parts.scheduling.fit import fit, orders_to_try
 from mesos_actor.actors.master_parts.scheduling.free_capacity import FreeCapacity
-from mesos_actor.actors.master_parts.scheduling.host import Bundle, Host, trimmed
+from mesos_actor.actors.master_parts.scheduling.host import Bundle, Host, only_ports, trimmed
 from mesos_actor.actors.master_parts.scheduling.matching import LOOKUPS_PER_WORK
 from mesos_actor.actors.master_parts.scheduling.offers.backfill import Backfill, rest_us
+from mesos_actor.actors.master_parts.scheduling.offers.ranking import HostRanking
 from mesos_actor.actors.master_parts.scheduling.queue.demand import UNLIMITED_BATCH_US, PendingDemand
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
@@ -25,8 +28,12 @@ from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQ
 from mesos_actor.actors.master_parts.scheduling.request import Peers, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState, Withheld
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
+from mesos_actor.protocol.ids import AgentId
+from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resources
 
+SPREAD_PATIENCE_US = 2_000_000
+"""How long a service's instances wait for hosts that are on offer to others, so that they spread."""
 LASTING_PATIENCE_US = 500_000
 """How long new demand waits for a permanent host that is on offer to another job, before it takes an ephemeral one."""
 _FREE_VECTOR = attrgetter("free_vector")
@@ -58,6 +65,17 @@ class _Attempt(msgspec.Struct):
     """The most tasks that each host gets of a balanced gang."""
 
 
+def _count_offer(ranking: HostRanking, pending: PendingDemand, position: int, host: Host, counts: list[int]) -> None:
+    """Tell the ranking of the demand at `position` of an offer for this many tasks of each demand."""
+    own = pending.requests[position]
+    for other, count in zip(pending.requests, counts, strict=True):
+        is_related = own.demand.group and (other.demand.group, other.relations) == (own.demand.group, own.relations)
+        if count and (other is own or is_related):
+            ranking.add(host.spec, count)
+    if host in ranking.preferred:
+        ranking.preferred[host] -= counts[position]
+
+
 def _zones_in_turns(hosts: Iterable[Host]) -> list[Host]:
     """Return the first host of each zone, then the second of each, and so on."""
     seen = Counter[str | None]()
@@ -69,9 +87,18 @@ def _zones_in_turns(hosts: Iterable[Host]) -> list[Host]:
     return sorted(ranks, key=ranks.__getitem__)
 
 
+def picked_ports(resources: Resources, count: int, pending: PendingDemand) -> Resources:
+    """Pick ports that no task of the job needs as a fixed one."""
+    free_ports = resources.ranges("ports")
+    for request in pending.requests:
+        free_ports = ranges.subtract(free_ports, request.fixed_ports)
+    chosen = ranges.lowest(free_ports, count) if count else None
+    return only_ports(resources, chosen or ())
+
+
 class Placer:
-    """A best-fit search for the hosts to offer to jobs with declared demand. It allocates nothing. `candidates` are the
-    hosts that have changed since the last run. With `only_borrowers`, it serves only the demands that borrow volumes.
+    """A best-fit search for the hosts to offer to jobs with declared demand. `candidates` are the hosts that have
+    changed since the last run. With `only_borrowers`, it serves only the demands that borrow volumes.
     """
 
     def __init__(
@@ -87,6 +114,8 @@ class Placer:
         equal one has stopped.
         """
         self._peers: dict[QueueEntry, list[Peers | None]] = {}
+        self._rankings: dict[QueueEntry, dict[int, HostRanking]] = {}
+        """For each job, the rankings of its demands by their positions."""
         self.work = 0
         """The jobs, hosts and constraints that were examined."""
 
@@ -102,6 +131,10 @@ class Placer:
             return []
         if pending.is_gang:
             return self._place_gang(job, pending)
+        # A batch mostly gets the one host on which a task has just ended, and its other tasks need not be counted.
+        has_choice = len(self._candidates) > 1 or pending.has_relations or not job.preferences.always_declares
+        if pending.is_ranked and has_choice:
+            return self._place_ranked(job, pending, only_replacements)
 
         key = (self._state.search_signature(job), only_replacements)
         if key not in self._untried:
@@ -114,11 +147,26 @@ class Placer:
         while untried:
             part = self._part_on(attempt, untried[0])
             if part is not None:
-                if self._ephemeral and not pending.is_exact and part.host.agent_id not in self._ephemeral:
-                    self._lasting_on_offer.append(part.bundle[1])
                 return [part]
             untried.popleft()
         return []
+
+    def grant(self, job: QueueEntry, part: HostAllocation) -> Allocation:
+        """Allocate what `place` has found."""
+        pending = job.pending
+        host = part.host
+        if job.borrows_guarantees and job.account is not None:
+            with job.account.counting_as_reclaimable():
+                assigned = self._state.grant(host, job, part.bundle, part.counts)
+        else:
+            assigned = self._state.grant(host, job, part.bundle, part.counts)
+
+        if pending is not None:
+            for position, ranking in self._rankings.get(job, {}).items():
+                _count_offer(ranking, pending, position, host, part.counts)
+        if job.may_return_part(assigned) and self._state.waiting:
+            self._uncut_offers.append((job, host.agent_id, part.bundle[1]))
+        return Allocation(job.framework_id, host.agent_id, job.role, part.bundle[0], assigned)
 
     @cached_property
     def _largest_free(self) -> Vector:
@@ -135,12 +183,14 @@ class Placer:
                 self.work += job.holds
         return self._peers[job]
 
-    def _best_first(self, job: QueueEntry, pending: PendingDemand, hosts: Collection[Host]) -> list[Host]:
-        """Sort the hosts, the best for the job first. Each sort keeps the order of the one before among equals, so the
-        last counts most.
+    def _best_first(
+        self, job: QueueEntry, pending: PendingDemand, hosts: Collection[Host], requests: Sequence[ResourceRequest] = ()
+    ) -> list[Host]:
+        """Sort the hosts for `requests`, by default all of the job, the best first. Each sort keeps the order of the
+        one before among equals, so the last counts most.
         """
         state = self._state
-        ordered = state.matching.select(hosts, *(request.conditions for request in pending.requests))
+        ordered = state.matching.select(hosts, *(request.conditions for request in requests or pending.requests))
         self.work += len(ordered) + (len(hosts) - len(ordered) + pending.constraint_count) // LOOKUPS_PER_WORK
         if len(ordered) <= 1:
             return ordered
@@ -150,7 +200,9 @@ class Placer:
             ordered.sort(key=_FREE_VECTOR)  # the order of `fit_key`, without a call for each of thousands of hosts
         elif pending.is_packed:
             ordered.sort(key=lambda host: host.fit_key(shape))
-        elif "gpus" in state.kinds.index:
+        elif pending.is_assigned and not pending.is_gang:
+            ordered.sort(key=_FREE_VECTOR, reverse=True)
+        if not pending.is_packed and "gpus" in state.kinds.index:
             ordered.sort(key=lambda host: host.has_unneeded_gpus(shape))
 
         # Ephemeral hosts come last, and the fullest of them first, so that the others become idle and can leave.
@@ -162,10 +214,76 @@ class Placer:
             ordered.sort(key=lambda host: state.facts.is_suspect(job, host.agent_id))
 
         own = {host.agent_id for host, claim in state.claims.items() if claim.job is job}
-        own.update(state.kept.of(job))
+        own.update(state.kept.of(job), *(demand.preferred for demand in pending.demands))
         if own:
             ordered.sort(key=lambda host: host.agent_id not in own)
         return ordered
+
+    # -- demands that spread, have relations, or prefer hosts
+
+    def _place_ranked(self, job: QueueEntry, pending: PendingDemand, only_replacements: bool) -> list[HostAllocation]:
+        """Return the next offer for the first demand that can have one."""
+        state = self._state
+        counts = pending.replacement_counts if only_replacements else pending.missing_counts
+        for position, (request, missing) in enumerate(zip(pending.requests, counts, strict=True)):
+            if not missing or not contains(self._largest_free, request.shape):
+                continue
+
+            ranking = self._ranking_of(job, pending, position)
+            awaited = self._count_awaited_hosts(job, request)
+            for host, most in ranking.best_first(missing, awaited):
+                if awaited and host not in ranking.preferred and ranking.has_share(host, missing, awaited):
+                    job.spreads_until_us = job.spreads_until_us or state.now_us + SPREAD_PATIENCE_US
+                    state.dirty[host] = None
+                    state.wake_at(job.spreads_until_us)
+                    continue
+
+                wanted = [0] * len(counts)
+                wanted[position] = min(missing, most)
+                attempt = _Attempt(job, pending, wanted, [ranking.peers] * len(counts), state.kinds.zero)
+                attempt.is_for_replacements = only_replacements
+                if part := self._part_on(attempt, host):
+                    return [part]
+        return []
+
+    def _ranking_of(self, job: QueueEntry, pending: PendingDemand, position: int) -> HostRanking:
+        rankings = self._rankings.setdefault(job, {})
+        if position in rankings:
+            self.work += rankings[position].take_work() // LOOKUPS_PER_WORK
+            return rankings[position]
+
+        state = self._state
+        request = pending.requests[position]
+        preferred = Counter(filter(None, map(state.hosts.get, request.demand.preferred)))
+        ranking = rankings[position] = HostRanking(request, preferred, partial(self._in_tiers, job, pending, request))
+        for host, _ in state.peer_tasks(job, request):
+            ranking.add(host.spec, 1)
+        for spec in state.peers_away(request):
+            ranking.add(spec, 1)
+        for agent_id, counts in pending.offered_counts.items():
+            _count_offer(ranking, pending, position, state.hosts[agent_id], counts)
+        self.work += job.holds // LOOKUPS_PER_WORK
+        return ranking
+
+    def _in_tiers(self, job: QueueEntry, pending: PendingDemand, request: ResourceRequest) -> list[tuple[int, Host]]:
+        """Return the hosts for a ranking. Those that were emptied for the job go first, and suspects last."""
+        state = self._state
+        claimed = {host for host, claim in state.claims.items() if claim.job is job}
+        # A service is spread to outlive a host, which a slow one still helps with.
+        avoids_suspects = state.facts.has_suspects() and not (job.preferences.is_service and request.demand.spread)
+        return [
+            (-1 if host in claimed else avoids_suspects and state.facts.is_suspect(job, host.agent_id), host)
+            for host in self._best_first(job, pending, self._candidates, [request])
+        ]
+
+    def _count_awaited_hosts(self, job: QueueEntry, request: ResourceRequest) -> int:
+        """Count the hosts on offer to others for which a service's spread waits a moment. Otherwise all its instances
+        would go to the host that is free just now. (Delay scheduling: Zaharia et al., EuroSys 2010)"""
+        state = self._state
+        if job.preferences.always_declares or not request.demand.spread or 0 < job.spreads_until_us <= state.now_us:
+            return 0
+        agents = {agent_id for _, agent_id, _ in self._uncut_offers if agent_id not in job.assigned}
+        return sum(not state.is_excluded(job, agent_id) for agent_id in agents)
 
     # -- gangs
 
@@ -290,8 +408,6 @@ class Placer:
             # Launches are deducted by their size alone, and so perhaps from the wrong demand. So for an offer that the
             # framework may use as it likes, a demand that seems met counts too.
             most = 1 if is_uncut else missing
-            if attempt.is_for_replacements and request.demand.spread:
-                most = min(most, 1)
             if attempt.shares is not None:
                 most = min(most, attempt.shares[host])
             if self._only_borrowers and not request.demand.borrows_volumes:
@@ -314,7 +430,12 @@ class Placer:
         until_us = attempt.job.waits_since_us + LASTING_PATIENCE_US
         if host.agent_id not in self._ephemeral or state.now_us >= until_us:
             return False
-        if not any(map(attempt.pending.is_large_enough, self._lasting_on_offer)):
+        lasting = (
+            vector
+            for holder, agent_id, vector in self._uncut_offers
+            if holder.pending is not None and agent_id not in self._ephemeral
+        )
+        if not any(map(attempt.pending.is_large_enough, lasting)):
             return False
 
         state.dirty[host] = None
@@ -322,9 +443,10 @@ class Placer:
         return True
 
     @cached_property
-    def _lasting_on_offer(self) -> list[Vector]:
-        """The unanswered offers of permanent hosts of which a part may come back."""
-        return [self._state.kinds.vector(offered) for offered in self._state.facts.uncut_lasting_offers()]
+    def _uncut_offers(self) -> list[tuple[QueueEntry, AgentId, Vector]]:
+        """The unanswered offers of which a part may come back."""
+        vector = self._state.kinds.vector
+        return [(job, offer.agent_id, vector(offer.resources)) for job, offer in self._state.facts.uncut_offers()]
 
     def _cut_to_tasks(self, pending: PendingDemand, bundle: Bundle, counts: list[int]) -> Bundle:
         """Cut an offer down to its tasks. The rest stays free, so the next job can be packed beside this one without
@@ -333,7 +455,22 @@ class Placer:
         if pending.is_exclusive:
             return bundle
 
-        resources, vector = trimmed(bundle, pending.size_of(counts), self._state.kinds)
-        if not pending.needs_ports:
-            resources = Resources(tuple(entry for entry in resources.entries if entry.name != "ports"))
-        return resources, vector
+        kinds = self._state.kinds
+        size = pending.size_of(counts)
+        served = [(request, count) for request, count in zip(pending.requests, counts, strict=True) if count]
+        if pending.is_assigned and any(request.demand.needs_lasting_host for request, _ in served):
+            # The scheduler makes and resizes the tasks' volumes, and gives them their former ports.
+            disk = kinds.index.get("disk")
+            return trimmed(bundle, [bundle[1][at] if at == disk else amount for at, amount in enumerate(size)], kinds)
+
+        resources, vector = trimmed(bundle, size, kinds)
+        if pending.needs_ports and not pending.is_assigned:
+            return resources, vector
+
+        cut = Resources(tuple(entry for entry in resources.entries if entry.name != "ports"))
+        for request, _ in served:
+            if request.fixed_ports:
+                cut += only_ports(resources, request.fixed_ports)
+        if picked := sum(count * request.picked_ports for request, count in served):
+            cut += picked_ports(resources, picked, pending)
+        return cut, vector

@@ -24,9 +24,9 @@ from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
+from mesos_actor.actors.master_parts.scheduling.allocation import Allocation
 from mesos_actor.actors.master_parts.scheduling.elastic import is_owed, poorer_rivals, share_with_next
 from mesos_actor.actors.master_parts.scheduling.host import Host
-from mesos_actor.actors.master_parts.scheduling.offers.allocation import Allocation
 from mesos_actor.actors.master_parts.scheduling.offers.backfill import Backfill
 from mesos_actor.actors.master_parts.scheduling.offers.placement import HostAllocation, Placer
 from mesos_actor.actors.master_parts.scheduling.offers.workers import awaits_workers, divide
@@ -64,18 +64,16 @@ def offer_kept_capacity(state: SchedulingState) -> list[Allocation]:
     offers: list[Allocation] = []
     for job in list(state.replacing):
         opened = state.kept.open_due(job, state.now_us, are_limits_final=not (state.book and state.book.is_paused))
-        # Kept capacity counts in the role's quota, so the instance could not start on another host without that
-        # capacity either.
-        hosts = [host for host in opened if host in state.open]
-        if opened and job.account is not None:
-            hosts = list(state.open)
+        # An instance prefers its own capacity. That counts in the role's quota, so the instance could not start on
+        # another host without it either.
+        hosts = list(state.open) if opened else []
 
         placer = Placer(state, hosts, Backfill(state))
         while hosts and job in state.replacing and job.pending is not None:
             parts = placer.place(job, job.pending, only_replacements=True)
             if not parts:
                 break
-            offers += (_grant_part(state, job, part) for part in parts)
+            offers += (placer.grant(job, part) for part in parts)
 
         for host in opened:
             state.kept.fill(host.agent_id, job)
@@ -111,22 +109,11 @@ def _offer_to_borrowers(state: SchedulingState, host: Host, jobs: list[QueueEntr
         if job in state.waiting and job.pending is not None and placer.work < WORK_PER_BATCH:
             parts = placer.place(job, job.pending)
             if all(part.host is host for part in parts):  # a gang must not pass the queue on other hosts
-                offers += (_grant_part(state, job, part) for part in parts)
+                offers += (placer.grant(job, part) for part in parts)
 
     host.active = False
     state.mark_changed(host)
     return offers
-
-
-def _grant_part(state: SchedulingState, job: QueueEntry, part: HostAllocation) -> Allocation:
-    if job.borrows_guarantees and job.account is not None:
-        with job.account.counting_as_reclaimable():
-            state.grant(part.host, job, part.bundle, part.counts)
-    else:
-        state.grant(part.host, job, part.bundle, part.counts)
-
-    resources, _ = part.bundle
-    return Allocation(job.framework_id, part.host.agent_id, job.role, resources)
 
 
 def run(state: SchedulingState, candidates: list[Host], rng: random.Random, budget: int) -> list[Allocation]:
@@ -369,14 +356,11 @@ class _Run:
             shares = [share for part in parts for share in divide(state, job, part)]
             self._failed.add(state.search_signature(job))  # offer this gang once per run, even if it is all workers
 
-        self.offers += (_grant_part(state, taker, part) for taker, part in shares)
+        self.offers += (self._placer.grant(taker, part) for taker, part in shares)
 
     def _all_of(self, job: QueueEntry, host: Host) -> list[HostAllocation]:
         """The offer for a job without declared demand."""
         state = self.state
-        if job.preferences.is_service and host.agent_id in state.facts.ephemeral_hosts():
-            return []  # its demand follows at once, and permanent hosts may meet it
-
         ahead = self._blocked_ahead.setdefault(job, len(self._backfill.blocked))
         offer = state.offer_for(job, host)
         if isinstance(offer, Withheld):

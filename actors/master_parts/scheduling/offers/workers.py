@@ -9,11 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mesos_actor.actors.master_parts.scheduling.host import only_ports, trimmed
-from mesos_actor.actors.master_parts.scheduling.offers.placement import HostAllocation
-from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand
+from mesos_actor.actors.master_parts.scheduling.offers.placement import HostAllocation, picked_ports
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
-from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.resources.bundle import Resources
 
 
@@ -31,9 +29,8 @@ def awaits_workers(state: SchedulingState, job: QueueEntry) -> bool:
     """Whether the job is a driver whose workers cannot take an offer, or still run for its last attempt."""
     if job.framework_id not in state.workers:
         return False
-    return any(
-        workers.holds or not state.frameworks[workers.framework_id].is_active for workers in workers_of(state, job)
-    )
+    frameworks = ((workers, state.frameworks[workers.framework_id]) for workers in workers_of(state, job))
+    return any(workers.holds or not (known.is_active and known.has_declared) for workers, known in frameworks)
 
 
 def divide(
@@ -54,19 +51,13 @@ def divide(
         scalars = Resources(tuple(entry for entry in rest if entry.scalar and entry.is_general))
         resources, vector = trimmed((scalars, state.kinds.vector(scalars)), size, state.kinds)
         resources += only_ports(rest, demand.shape.ranges("ports"))
-        resources += _lowest_ports(rest - resources, count * demand.picked_ports, pending)
+        resources += picked_ports(rest - resources, count * demand.picked_ports, pending)
         rest -= resources
         if resources and demand.for_workers in known:
-            yield known[demand.for_workers], HostAllocation(part.host, (resources, vector))
+            workers = known[demand.for_workers]
+            # A service that has no instance declares one demand, for all of them.
+            counts = [] if workers.pending is None else [count] + [0] * (len(workers.pending.demands) - 1)
+            yield workers, HostAllocation(part.host, (resources, vector), counts)
 
     if rest and any(own_counts):
         yield driver, HostAllocation(part.host, (rest, state.kinds.vector(rest)), own_counts)
-
-
-def _lowest_ports(resources: Resources, count: int, pending: PendingDemand) -> Resources:
-    """Pick ports that no task of the gang needs as a fixed one."""
-    free_ports = resources.ranges("ports")
-    for request in pending.requests:
-        free_ports = ranges.subtract(free_ports, request.fixed_ports)
-    chosen = ranges.lowest(free_ports, count) if count else None
-    return only_ports(resources, chosen or ())

@@ -9,6 +9,7 @@ from operator import add, sub
 import msgspec
 from msgspec.structs import replace
 
+from mesos_actor.actors.master_parts.scheduling.allocation import Assigned
 from mesos_actor.actors.master_parts.scheduling.matching import MatchingHosts
 from mesos_actor.actors.master_parts.scheduling.request import Need, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector, contains, count_fitting
@@ -57,8 +58,16 @@ def _longest_stay_ms(demand: Demand) -> int:
     return demand.time_limit_ms + max(0, demand.kill_grace_ms - FREE_GRACE_MS)
 
 
+def _is_ranked(request: ResourceRequest) -> bool:
+    demand = request.demand
+    return bool(demand.group or demand.preferred or request.relations or (demand.spread and not demand.exclusive))
+
+
 def _signature(demands: Sequence[Demand], preferences: Preferences) -> str:
-    needs = [demand if demand.gang else replace(demand, count=1) for demand in demands]
+    needs = [
+        replace(demand, count=demand.count if demand.gang else 1, key=demand.key and "*", group="", preferred=())
+        for demand in demands
+    ]
     has_fixed_ports = any(demand.shape.ranges("ports") for demand in demands)
     rights = has_fixed_ports and preferences.may_use_unlisted_ports
 
@@ -82,8 +91,12 @@ class PendingDemand:
         self.is_exclusive = bool(self.demands) and all(demand.exclusive for demand in self.demands)
         self.borrows_volumes = any(demand.borrows_volumes for demand in self.demands)
         self.is_packed = all(demand.pack for demand in self.demands)
-        self.is_exact = self.is_gang or (self.is_packed and not any(demand.spread for demand in self.demands))
+        self.is_assigned = bool(self.demands) and all(demand.key for demand in self.demands)
+        """Whether its offers say which tasks they are for."""
+        is_spread = any(demand.spread for demand in self.demands)
+        self.is_exact = self.is_gang or self.is_assigned or (self.is_packed and not is_spread)
         """Whether its offers are cut to its tasks."""
+        self.needs_lasting_host = any(demand.needs_lasting_host for demand in self.demands)
 
         limits_ms = [_longest_stay_ms(demand) for demand in self.demands]
         self.time_limit_us = max(limits_ms, default=0) * 1_000 if all(limits_ms) else 0
@@ -99,6 +112,9 @@ class PendingDemand:
         """Whether a task is known to need ports."""
         self.needs_ports = not self.is_packed or self.has_ports or any(demand.needs_ports for demand in self.demands)
         """Whether its offers must have the host's ports."""
+        self.has_relations = any(request.relations for request in self._requests)
+        self.is_ranked = self.is_assigned and any(map(_is_ranked, self._requests))
+        """Whether best fit alone cannot choose its hosts (offers/ranking.py)."""
         self.answered_with_filter: dict[AgentId, None] = {}
         """The hosts on which it has returned any part of an offer with a filter."""
         self.declined_until_us: dict[AgentId, int] = {}
@@ -193,6 +209,16 @@ class PendingDemand:
         """Return the smallest shape of which a task is missing; zeros if none is."""
         return min((need.request.shape for need in self.missing()), default=self._kinds.zero)
 
+    def assignment(self, counts: Sequence[int]) -> Assigned:
+        """Name this many tasks of each shape by their keys."""
+        if not self.is_assigned:
+            return ()
+        return tuple((demand.key, count) for demand, count in zip(self.demands, counts, strict=True) if count)
+
+    def counts_of(self, assigned: Mapping[str, int]) -> list[int]:
+        """Undo `assignment`. Keys that are no longer declared count for nothing."""
+        return [assigned.get(demand.key, 0) for demand in self.demands]
+
     def cover(self, agent: AgentId, vector: Vector, counts: list[int] | None = None) -> None:
         """Record an offer of `vector` on `agent`, for `counts` tasks of each shape or else for as many as it holds."""
         if not counts:
@@ -217,6 +243,15 @@ class PendingDemand:
         self.uncover(agent)
         self._missing = list(map(sub, self._missing, self._divide(vector, limits)))
 
+    def answered(self, agent: AgentId, assigned: Assigned, *, is_used: bool) -> None:
+        """Record the answer to one offer on `agent` that was for the `assigned` tasks."""
+        counts = self.counts_of(dict(assigned))
+        if not is_used:
+            self._missing = list(map(add, self._missing, counts))
+        left = list(map(sub, self._offered.pop(agent, counts), counts))
+        if any(left):
+            self._offered[agent] = left
+
     def uncover(self, agent: AgentId) -> None:
         """Record that the offers on `agent` were returned."""
         offered = self._offered.pop(agent, None)
@@ -224,7 +259,8 @@ class PendingDemand:
             self._missing = list(map(add, self._missing, offered))
 
     def _divide(self, vector: Vector, limits: list[int]) -> list[int]:
-        """Guess how many tasks of each shape `vector` stands for: the earlier shapes first, each up to its limit."""
+        """Estimate how many tasks of each shape `vector` stands for, if the framework does not name its demands: the
+        earlier shapes first, each up to its limit."""
         counts = []
         for request, limit in zip(self.requests, limits, strict=True):
             count = count_fitting(vector, request.shape, limit)

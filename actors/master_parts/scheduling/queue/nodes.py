@@ -7,6 +7,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from mesos_actor.actors.master_parts.scheduling.allocation import Assigned
 from mesos_actor.actors.master_parts.scheduling.queue.demand import PendingDemand, Preferences
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
@@ -128,6 +129,7 @@ class QueueEntry(Node):
         "accepts",
         "account",
         "all_filtered_at",
+        "assigned",
         "borrows_guarantees",
         "filters",
         "fits_beside_workers",
@@ -145,6 +147,7 @@ class QueueEntry(Node):
         "role",
         "scopes",
         "searched_hosts",
+        "spreads_until_us",
         "unanswered",
         "user",
         "waits_since_us",
@@ -167,6 +170,10 @@ class QueueEntry(Node):
         """Its filters, by agent; changed only by FilterBook."""
         self.pending: PendingDemand | None = None
         """Its declared demand, if any."""
+        self.assigned: dict[AgentId, Counter[str]] = {}
+        """For each host, the tasks that its unanswered offers are for, by `Demand.key`. They outlast a declaration."""
+        self.spreads_until_us = 0
+        """Until when it waits for hosts that are on offer to others, so that its tasks spread; 0: it has not begun."""
         self.accepts = 0
         """How many offers it has used while it had declared demand."""
         self.has_run = False
@@ -195,6 +202,13 @@ class QueueEntry(Node):
         """For each cost of victims, how far an unfinished search for such victims has come among the hosts."""
         self.all_filtered_at = -1
         """The value of `SchedulingState.growth` when filters blocked every agent; valid until `growth` changes."""
+
+    def may_return_part(self, assigned: Assigned) -> bool:
+        """Whether its offer for the `assigned` tasks has more than those need."""
+        pending = self.pending
+        if pending is None or pending.needs_lasting_host:
+            return True
+        return not assigned if pending.is_assigned else not pending.is_exact
 
     def signature_of(self, pending: PendingDemand) -> str:
         """Return a key that is equal for waiting batches that have the same needs and are under the same limits."""

@@ -1,4 +1,4 @@
-"""`fit` says of a host what the job's own scheduler says of an offer of that host."""
+"""A job's scheduler can launch all that `fit` assigns to a host."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ from typing import Any, NamedTuple
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from mesos_actor.actors.constraints import site_of, with_constraints
+from mesos_actor.actors.constraints import with_constraints
 from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, ResourceRequest, fit
-from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.placement import HostPorts
+from mesos_actor.features.jobs.service.assignment import Assignment
 from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.plan import InstanceCounts, ServicePlan
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.ids import Address, AgentId, OfferId, Role
@@ -70,41 +71,31 @@ KEYS = st.fixed_dictionaries(
 )
 
 
-def count_by_fit(demand: Demand, host: DrawnHost, peers: list[DrawnHost]) -> int:
+def offer_for(demand: Demand, host: DrawnHost) -> tuple[Offer, int]:
+    """Return the host's offer for the demand, and for how many tasks `fit` makes it."""
     request = ResourceRequest.of(demand)
-    counted = Peers(request)
-    for peer in peers:
-        counted.add(peer.spec)
-
     capacity = request.free_capacity_in(host.spec, host.offer.resources, ALL_SLOTS)
     if not host.offer.unlisted_ports:
         capacity -= Load(request.kinds.zero, ports=((UNLISTED_PORT, UNLISTED_PORT),))
-    return min(WAITING, fit(request, host.spec, capacity, counted).count)
-
-
-@given(KEYS, st.tuples(hosts("h0"), hosts("h1"), hosts("h2")), st.lists(st.integers(0, 2), max_size=5))
-def test_a_batch_launches_as_many_tasks_as_fit(
-    keys: dict[str, Any], cluster: tuple[DrawnHost, ...], running_on: list[int]
-) -> None:
-    group = BatchGroup(batch_spec({"name": "b", "task": [keys]}).task[0])
-    peers = []
-    for number, index in enumerate(running_on):
-        if group.refusal(cluster[index].offer) is None:
-            group.placement.add(str(number), site_of(cluster[index].offer))
-            peers.append(cluster[index])
-
-    (demand,) = with_constraints([(group.demand(Role("*"), WAITING), group.constraints)])
-    for host in cluster:
-        (offer,) = HostPorts().usable([host.offer], 0)
-        assert group.distribute([offer], [offer.resources], WAITING) == [count_by_fit(demand, host, peers)]
+    count = min(WAITING, fit(request, host.spec, capacity, Peers(request)).count)
+    (offer,) = HostPorts().usable([host.offer], 0)
+    return replace(offer, assigned=((demand.key, count),)), count
 
 
 @given(KEYS, hosts("h0"))
-def test_a_service_launches_as_many_instances_as_fit(keys: dict[str, Any], host: DrawnHost) -> None:
+def test_a_batch_launches_what_its_offer_is_for(keys: dict[str, Any], host: DrawnHost) -> None:
+    state = BatchState(batch_spec({"name": "b", "task": [keys]}))
+    (queue,) = state.waiting()
+    (demand,) = with_constraints([(queue.head.demand(Role("*"), WAITING), queue.head.constraints)])
+    offer, count = offer_for(replace(demand, key=queue.name), host)
+
+    assert len(state.place(offer)) == count
+
+
+@given(KEYS, hosts("h0"))
+def test_a_service_launches_what_its_offer_is_for(keys: dict[str, Any], host: DrawnHost) -> None:
     state = MovableService(service_spec(keys))
-    missing = state.missing(0)
-    (demand,) = with_constraints(ServiceDemands(state, {}, {}, ()).demands(missing))
+    (wish,) = ServiceDemands(state, {}, {}, ()).wishes(state.missing(0))
+    offer, count = offer_for(*with_constraints([(wish.demand, wish.constraints)]), host)
 
-    plan = ServicePlan(InstanceCounts(state, {}), HostPorts().usable([host.offer], 0), 0, missing)
-
-    assert sum(len(part.instances) for part in plan.shares[0]) == count_by_fit(demand, host, [])
+    assert len(state.place(offer, 0, Assignment([wish], {}, ()).share_of(offer))) == count

@@ -85,7 +85,7 @@ def cost(groups: list[dict[str, Any]], end: TaskState) -> tuple[int, int]:
         batch = state(*groups)
         while not batch.outcome:
             if len(running) < 2 and batch.waiting():
-                running += batch.place(slot, batch.shares([slot])[0])
+                running += batch.place(slot)
             else:
                 batch.apply_status(status(running.popleft(), end))
             written_bytes += sum(map(len, log.write(dict(batch.take_changes()))[0]))

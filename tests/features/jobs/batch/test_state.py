@@ -34,29 +34,20 @@ def test_instances_fill_an_offer_and_the_rest_waits() -> None:
     assert not batch.waiting()
 
 
-@pytest.mark.parametrize(("placement", "expected"), [("spread", [2, 0, 1, 2]), ("pack", [4, 0, 1, 0])])
-def test_instances_spread_over_what_is_offered_or_are_packed(placement: str, expected: list[int]) -> None:
-    offers = [offer(attributes="rack:r1"), offer(), offer("cpus:1", "rack:r1"), offer(attributes="rack:r1")]
-    batch = state({"name": "t", "instances": 5, "placement": placement, "constraints": ["rack==r1"]})
+def test_an_offer_is_used_for_the_tasks_that_it_names() -> None:
+    batch = state({"name": "large", "cpus": 3, "instances": 2}, {"name": "small", "instances": 4})
 
-    placed = [batch.place(one, shares) for one, shares in zip(offers, batch.shares(offers), strict=True)]
+    assert ids(batch.place(replace(offer(), assigned=(("small", 2), ("gone", 1))))) == ["small.0", "small.1"]
+    assert batch.departs_from_offer
+    assert ids(batch.place(replace(offer(), assigned=(("large", 1), ("small", 1))))) == ["large.0", "small.2"]
+    assert not batch.departs_from_offer
 
-    assert list(map(len, placed)) == expected
 
+def test_a_leader_that_names_no_tasks_places_none_with_a_relation() -> None:
+    batch = state({"name": "t", "instances": 2, "constraints": ["hostname:UNIQUE"]})
 
-def test_groups_share_what_is_offered() -> None:
-    offers = [offer(), offer()]
-    batch = state({"name": "large", "cpus": 3}, {"name": "small", "instances": 4})
-
-    placed = [batch.place(one, shares) for one, shares in zip(offers, batch.shares(offers), strict=True)]
-
-    assert sorted(task_id for tasks in placed for task_id in ids(tasks)) == [
-        "large.0",
-        "small.0",
-        "small.1",
-        "small.2",
-        "small.3",
-    ]
+    assert batch.place(offer()) == []
+    assert batch.refusal(offer()) == "only a leader of 0.8 or later keeps these tasks apart"
 
 
 def test_a_group_waits_for_the_groups_it_comes_after() -> None:
@@ -374,13 +365,12 @@ def test_a_dropped_queue_is_no_loss_also_if_another_scheduler_has_launched_it() 
     assert batch.waiting() and not batch.failure
 
 
-def test_the_tasks_of_a_graph_are_one_demand_and_spread_over_the_offers() -> None:
-    offers = [replace(offer(), agent_id=AgentId(name)) for name in "ab"]
+def test_the_tasks_of_a_graph_are_one_demand() -> None:
     batch = state(*({"name": f"t{at}", "placement": "spread"} for at in range(4)), {"name": "large", "cpus": 9})
 
     assert [(line.head.spec.name, line.count) for line in batch.waiting()] == [("t0", 4), ("large", 1)]
-    placed = [batch.place(one, shares) for one, shares in zip(offers, batch.shares(offers), strict=True)]
-    assert list(map(ids, placed)) == [["t0.0", "t1.0"], ["t2.0", "t3.0"]]
+    half = replace(offer(), assigned=((batch.waiting()[0].name, 2),))
+    assert [ids(batch.place(half)) for _ in range(2)] == [["t0.0", "t1.0"], ["t2.0", "t3.0"]]
 
 
 def test_short_tasks_of_a_graph_are_queued_but_never_ahead_of_what_they_wait_for() -> None:

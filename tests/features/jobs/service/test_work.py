@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.features.jobs.service.assignment import Assignment
+from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.plan import InstanceCounts, ServicePlan
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.attributes import Attributes
@@ -29,7 +30,7 @@ def in_zone(zone: str) -> Offer:
 def work_of_steps(instances: int, kept_share: float, order: str, monkeypatch: pytest.MonkeyPatch) -> int:
     """Update a service, which moves to a new host with each step, and count the work after the first steps."""
     service = MovableService(spec(instances=instances, cpus=1, ports=0))
-    counts, work, now_us, plain_sorted = InstanceCounts(service, {}), 0, 0, sorted
+    work, now_us, plain_sorted = 0, 0, sorted
 
     def step() -> None:
         nonlocal now_us
@@ -37,7 +38,9 @@ def work_of_steps(instances: int, kept_share: float, order: str, monkeypatch: py
         for task_id, _ in service.advance(now_us):
             note(service, task_id, TaskState.KILLED, now_us)
         host = replace(in_zone("z"), agent_id=AgentId(f"a{now_us}"), resources=Resources.of(cpus=instances))
-        (share,) = ServicePlan(counts, [host], 0, service.missing(now_us)).shares
+        wishes = ServiceDemands(service, {}, {}, ()).wishes(service.missing(now_us))
+        host = replace(host, assigned=tuple((wish.demand.key, wish.demand.count) for wish in wishes))
+        share = Assignment(wishes, {}, ()).share_of(host)
         for task in service.place(host, now_us, share):
             note(service, task.task_id, TaskState.RUNNING, now_us)
         assert service.ready == service.running >= service.progress(now_us)["healthy"]
@@ -77,15 +80,3 @@ def test_a_step_costs_no_more_with_many_instances(
 ) -> None:
     few, many = (work_of_steps(instances, kept_share, order, monkeypatch) for instances in (40, 400))
     assert many < 1.02 * few
-
-
-def test_instances_are_counted_again_when_their_host_turns_out_to_have_another_zone() -> None:
-    service = MovableService(spec())
-    counts = InstanceCounts(service, {})
-    service.place(offer(), S)
-    for zone in ("east", "west"):
-        counts.refresh()
-        counts.of(service.wanted)
-        counts.remember_site(in_zone(zone))
-        counts.refresh()
-        assert counts.of(service.wanted).score({"agent": "other", "zone": zone}) == (-3, 0)

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Sequence
+
 import msgspec
+from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
+from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.bundle import Resources
+
+Assigned = tuple[tuple[str, int], ...]
+"""The tasks that an offer is for, as in `Offer.assigned`."""
 
 
 class Allocation(msgspec.Struct, frozen=True, gc=False):
@@ -17,6 +25,25 @@ class Allocation(msgspec.Struct, frozen=True, gc=False):
     agent_id: AgentId
     role: Role
     resources: Resources
+    assigned: Assigned = ()
+
+
+def sum_assigned(offers: Sequence[Offer | Allocation]) -> Assigned:
+    """Return the tasks that these offers are for together."""
+    if len(offers) == 1:
+        return offers[0].assigned
+    return tuple(sum((Counter(dict(offer.assigned)) for offer in offers), Counter[str]()).items())
+
+
+def merged(allocations: list[Allocation]) -> list[Allocation]:
+    """Join a job's assignments on one host, which a spread makes in several steps."""
+    joined: dict[object, Allocation] = {}
+    for number, allocation in enumerate(allocations):
+        key = (allocation.framework_id, allocation.agent_id, allocation.role) if allocation.assigned else number
+        if (earlier := joined.setdefault(key, allocation)) is not allocation:
+            resources = earlier.resources + allocation.resources
+            joined[key] = replace(earlier, resources=resources, assigned=sum_assigned((earlier, allocation)))
+    return list(joined.values())
 
 
 class Refusal(msgspec.Struct, frozen=True, gc=False):

@@ -16,16 +16,16 @@ from mesos_actor.features.commands.reads import Reads
 from mesos_actor.features.commands.results import CommandLocation, CommandResult, CommandState
 from mesos_actor.features.commands.runs import Attempt, CommandRun
 from mesos_actor.features.commands.streams import OutputStreams
-from mesos_actor.features.commands.waits import WAITS, Waits
 from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
 from mesos_actor.features.jobs.batch.engine import Engine
 from mesos_actor.features.jobs.batch.observer import Observer
 from mesos_actor.features.jobs.batch.records import Instance
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
+from mesos_actor.features.jobs.wants import WAITS, WaitReporter
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.ids import FrameworkId, TaskId, host_of
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
-from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.protocol.messages.clients import Needs, QueryResult
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.task_state import Reason, must_be_killed
@@ -52,7 +52,13 @@ class AttendedEngine(Engine, Observer):
         self.tell_id: Callable[[FrameworkId], object] = lambda _framework_id: None
         self._reads = Reads(self)
         self._streams = OutputStreams(self._reads, self._report)
-        self._waits = Waits(self, tell)
+        self._waits: WaitReporter = WaitReporter(self, self._waiting_needs, lambda _, why: self._waits.say(why), tell)
+
+    def _waiting_needs(self) -> list[Needs] | None:
+        needs = [queue.head.spec.needs(self.roles[0]) for queue in self.state.waiting()]
+        # A command is in no queue until the leader has told its default memory.
+        unlaunched = (group.ready and not group.running for group in self.state.groups.values())
+        return needs if needs or any(unlaunched) else None
 
     def _add_run(self, instance: Instance, run: CommandRun) -> None:
         run.instance = instance
@@ -80,7 +86,7 @@ class AttendedEngine(Engine, Observer):
         super().on_update(status)
 
     def on_fetching(self, task_ids: Sequence[TaskId], text: str, is_advancing: bool) -> None:
-        self._waits.tell_progress(text)
+        self._waits.on_fetching(text)
 
     def _track_container(self, run: CommandRun, attempt: Attempt, status: Status) -> None:
         if attempt.status is None and run.killed and must_be_killed(status.state):
@@ -111,7 +117,7 @@ class AttendedEngine(Engine, Observer):
 
     def on_rows(self, result: QueryResult) -> None:
         if not self._take_finding(result):
-            self._waits.on_rows(result.rows)
+            self._waits.on_rows(result)
 
     def on_timer(self, name: str) -> None:
         if name == WAITS:

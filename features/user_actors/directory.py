@@ -303,6 +303,11 @@ class Directory:
             if self._not_before_s.get(entry.name, 0) <= now_s
         ]
 
+    def is_startable(self, entry: Entry) -> bool:
+        """Whether an actor that was startable or replaceable still needs an incarnation."""
+        members = self._members(entry.spec.group) if entry.spec.strategy != "one_for_one" else ()
+        return entry.is_wanted and not entry.agent_id and all(member.fate != "restart" for member in members)
+
     def replaceable(self, now_s: float) -> list[Entry]:
         """Return the actors that are away, and whose next incarnation may start where there is free capacity."""
         entries = (self.launched[task_id] for task_id in self.away)

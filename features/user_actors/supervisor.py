@@ -4,30 +4,32 @@ and masters.
 
 from __future__ import annotations
 
-import json
-from collections import Counter
-from collections.abc import Sequence
-from functools import partial
+import re
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
 from mesos_actor._version import __version__
 from mesos_actor.actors.built_in_framework import BuiltInFramework
-from mesos_actor.actors.constraints import first_unmet, parse_constraint, with_constraints
+from mesos_actor.actors.constraints import Constraint, Operator, first_unmet, parse_constraint, with_constraints
+from mesos_actor.actors.framework import DEFAULT_REFUSE_S
 from mesos_actor.features.jobs.ends import AttemptEnd, is_over, read_end
+from mesos_actor.features.jobs.wants import BESIDE_WORKER, WAITS, WaitReporter, beside_worker, no_capacity_text
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.directory import Directory, Entry
 from mesos_actor.features.user_actors.frames import Assignment, Name, encode
-from mesos_actor.features.workers.environment import BUILDING, Environment, with_modules
+from mesos_actor.features.workers.environment import BUILDING, Environment, digest_of, with_modules
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
-from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId, id_number
+from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
+from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 from mesos_actor.protocol.messages.clients import Needs, QueryResult
 from mesos_actor.protocol.messages.jobs import Fault, Pending, Progress
 from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.suggestions import command
+from mesos_actor.protocol.resources.text import printable_text
 from mesos_actor.protocol.task_state import Source, TaskState, is_terminal, must_be_killed
 from mesos_actor.protocol.validation.workdirs import WorkdirName, workdir_labels
 
@@ -49,12 +51,12 @@ CHECK_S = 5.0
 """The interval of the supervisor's periodic checks."""
 FIRST_LOOK_S = 2.0
 """How long actors wait before the leader is first asked whether they fit."""
-NEXT_LOOK_S = 30.0
-"""The interval at which the leader is asked again whether waiting actors fit."""
 IDLE_S = 60.0
 """The supervisor of an empty namespace ends after this time. The next program submits it again."""
+MAX_KINDS = MAX_SHAPES_PER_ROLE // 2
+"""Limit on the kinds of waiting actors that are declared at a time. A shared kind has two demands."""
 MAX_SHAPES = 20
-"""Limit on the kinds of waiting actors that are declared as demand."""
+"""Limit on the sizes of waiting actors that `status` shows."""
 _PATIENCE = "patience/"
 """Followed by a task's id: the timer that ends the wait for its unreachable host."""
 _REQUESTS = msgspec.json.Decoder(frames.SupervisorRequest | frames.Show)
@@ -83,10 +85,9 @@ class ActorSupervisor(BuiltInFramework):
         self._declared: list[str] | None = None
         self._killed_s: dict[str, float] = {}
         self._used_s = 0.0
-        #: What the latest queries `fit` have asked, by their operation ids.
-        self._asked: dict[str, Needs] = {}
-        #: Why no host can hold an actor with these needs, as the leader has last answered.
-        self._obstacles: dict[Needs, str] = {}
+        #: The kinds of waiting actors, in the order in which they take turns if there are more than MAX_KINDS.
+        self._turns: list[str] = []
+        self._waits = WaitReporter(self, self._startable_needs, self._explain, tell=lambda _line: None)
 
     def on_start(self) -> None:
         self.directory = Directory(self.kept, self.persist, self.now_s)
@@ -182,7 +183,7 @@ class ActorSupervisor(BuiltInFramework):
 
     def _waiting(self) -> list[Entry]:
         """The actors for which capacity is sought."""
-        return [*self.directory.replaceable(self.now_s), *self.directory.startable(self.now_s)]
+        return [*self.directory.startable(self.now_s), *self.directory.replaceable(self.now_s)]
 
     def _on_ended(self, task_id: str, end: AttemptEnd, reason: str, is_confirmed: bool) -> None:
         self.directory.on_ended(task_id, end, reason, is_confirmed, self.now_s)
@@ -193,13 +194,15 @@ class ActorSupervisor(BuiltInFramework):
     def on_timer(self, name: str) -> None:
         if self.connected and name.removeprefix(_PATIENCE) in self.directory.away:
             self._give_up(name.removeprefix(_PATIENCE))
-        elif name == "fit" and self.directory.startable(self.now_s):
-            self.set_timer("fit", NEXT_LOOK_S)
-            self._ask_for_obstacles()
+        elif name == WAITS:
+            self._waits.on_timer()
         elif name == "check":
             self.set_timer("check", CHECK_S)
             self.directory.expire_owners(self.now_s)
             self.directory.end_overdue(self.now_s)
+            if len(self._turns) > MAX_KINDS:  # the oldest half keeps its planned starts
+                self._turns[MAX_KINDS // 2 :] = self._turns[MAX_KINDS:] + self._turns[MAX_KINDS // 2 : MAX_KINDS]
+                self._declared = None
             # This need not hold up a spawn: the masters keep a new archive for a while even if no job names it.
             if self.labels != self._wanted_labels():
                 self.labels = self._wanted_labels()
@@ -232,167 +235,174 @@ class ActorSupervisor(BuiltInFramework):
         names = [entry.name for entry in waiting]
         if names == self._declared:
             return
-        has_new = not set(names) <= set(self._declared or ())
         self._declared = names
-        self.request_demand(
-            with_constraints(
-                (Demand(Role(self.roles[0]), shape, count, spread), map(parse_constraint, constraints))
-                for (shape, constraints, spread), count in _shapes(waiting)
-            )
-        )
+
+        kinds = _by_kind(waiting)
+        self._turns = [key for key in dict.fromkeys([*self._turns, *kinds]) if key in kinds]
+        demands = (pair for key in self._turns[:MAX_KINDS] for pair in self._demands_of(key, kinds[key]))
+        self.request_demand(with_constraints(demands))
         if not names:
-            self._obstacles.clear()
             self.suppress()
-        elif has_new:
-            for entry in waiting:
-                self.directory.waits_for.setdefault(entry.name, self._no_capacity(entry.spec.constraints))
-            self.set_timer("fit", FIRST_LOOK_S)
-            self.revive()
+            return
+
+        self.revive()
+        if new := [entry for entry in waiting if entry.name not in self.directory.waits_for]:
+            for entry in new:
+                self.directory.waits_for[entry.name] = no_capacity_text(self.framework_id, entry.spec.constraints)
+            self._waits.stop()
+            self._waits.watch(FIRST_LOOK_S)
+
+    def _demands_of(self, key: str, entries: Sequence[Entry]) -> Iterator[tuple[Demand, list[Constraint]]]:
+        """Yield the demands of actors of one kind, each with its constraints."""
+        spec = entries[0].spec
+        launched = [entry for task_id, entry in self.directory.launched.items() if task_id not in self.directory.away]
+        demand = Demand(Role(self.roles[0]), spec.resources + WORKER_RESOURCES, len(entries), key=key)
+        if spec.group:  # the leader cannot tell a member by its task's id
+            peers = tuple(AgentId(entry.agent_id) for entry in launched if entry.spec.group == spec.group)
+            demand = msgspec.structs.replace(demand, spread=True, group=key, absent_peers=peers)
+        constraints = [parse_constraint(text) for text in spec.constraints]
+        yield demand, constraints
+
+        if spec.shared:
+            process = _process_key(entries[0])
+            hosts = {entry.agent_id for entry in launched if _is_joinable(entry) and _process_key(entry) == process}
+            if hosts:
+                has_worker = Constraint("agent", Operator.MATCHES, "|".join(map(re.escape, sorted(hosts))))
+                yield beside_worker(demand, spec.resources, len(entries)), [*constraints, has_worker]
 
     def _needs_of(self, entry: Entry) -> Needs:
         return Needs(Role(self.roles[0]), entry.spec.resources + WORKER_RESOURCES, entry.spec.constraints)
 
-    def _ask_for_obstacles(self) -> None:
+    def _startable_needs(self) -> list[Needs] | None:
         counts = Counter(map(self._needs_of, self.directory.startable(self.now_s)))
-        wanted = [needs for needs, _ in counts.most_common(MAX_SHAPES)]
-        self._obstacles = {needs: self._obstacles.get(needs, "") for needs in wanted}
-
-        # With the time in the id, a late answer is not taken for the answer to a newer question.
-        self._asked = {f"fit-{self.now_s:.0f}-{number}": needs for number, needs in enumerate(wanted)}
-        for operation_id, needs in self._asked.items():
-            self.query("fit", needs.match(), operation_id)
+        return [needs for needs, _ in counts.most_common()] or None
 
     def on_rows(self, result: QueryResult) -> None:
-        needs = self._asked.pop(result.operation_id, None)
-        if needs is None or result.next or not (result.rows or self._obstacles.get(needs)):
-            return
+        self._waits.on_rows(result)
 
-        obstacle = f"for the actor with its worker, {json.loads(result.rows[0])['text']}" if result.rows else ""
-        self._obstacles[needs] = obstacle
+    def _explain(self, needs: Needs, obstacle: str) -> None:
+        why = no_capacity_text(self.framework_id, needs.constraints)
         for entry in self.directory.startable(self.now_s):
             if self._needs_of(entry) == needs:
-                self.directory.waits_for[entry.name] = obstacle or self._no_capacity(needs.constraints)
+                self.directory.waits_for[entry.name] = f"for the actor with its worker, {obstacle}" if obstacle else why
 
-    def _no_capacity(self, constraints: Sequence[str]) -> str:
-        hosts = f"no host that meets {', '.join(constraints)}" if constraints else "no host"
-        return f"{hosts} has capacity for it yet; see: {command('why', id_number(self.framework_id))}"
+    def on_fetching(self, task_ids: Sequence[TaskId], text: str, is_advancing: bool) -> None:
+        for task_id in task_ids:
+            if entry := self.directory.launched.get(task_id):
+                self.directory.on_building(entry.executor_id, printable_text(text), self.now_s)
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        sites = [_Site(offer) for offer in offers]
-        by_agent = {site.offer.agent_id: site for site in sites}
-        for entry in self.directory.launched.values():
-            if site := by_agent.get(AgentId(entry.agent_id)):
-                site.note(entry, entry.executor_id in site.offer.executor_ids)
-
-        why = self._place_startable(sites)
-        for entry in self.directory.replaceable(self.now_s):
-            if entry.task_id in self.directory.away and any(site.has_capacity_for(entry) for site in sites):
-                self._give_up(entry.task_id)
-                why = self._place_startable(sites)
+        sites = [_Site(offer, self.directory) for offer in offers]
+        kinds = _by_kind(self._waiting())
+        # A shared actor may be assigned twice. Joining a worker is the second choice, or no group would spread.
+        assignments = [(key, count, site) for site in sites for key, count in site.offer.assigned]
+        for key, count, site in sorted(assignments, key=lambda each: each[0].endswith(BESIDE_WORKER)):
+            entries = kinds.get(key.removesuffix(BESIDE_WORKER), deque())
+            for _ in range(count):
+                if not entries or not site.has_capacity_for(entries[0]):
+                    break
+                entry = entries.popleft()
+                if entry.task_id in self.directory.away:
+                    self._give_up(entry.task_id)
+                if self.directory.is_startable(entry):
+                    site.place(entry)
 
         for site in sites:
             if site.tasks:
                 self.accept(site.offer, site.tasks)
-            else:
-                self.decline(site.offer, why=why)
+                self._declared = None
+        # The demand goes first, or the leader would assign the unused offers again.
+        refuse_s = DEFAULT_REFUSE_S if self._declared is not None else 0
         self._declare()
-
-    def _place_startable(self, sites: Sequence[_Site]) -> str:
-        """Place the actors that may start. Returns why the last of them does not fit; empty if it does."""
-        why = ""
-        for entry in self.directory.startable(self.now_s):
-            for site in sorted(sites, key=partial(_Site.rank, group=entry.spec.group)):
-                if not (why := site.place(entry, self.directory)):
-                    break
-                self.directory.waits_for[entry.name] = self._obstacles.get(self._needs_of(entry)) or why
-        return why
+        self.decline((site.offer for site in sites if not site.tasks), refuse_s)
 
     def progress(self, now_s: float) -> Progress:
         """Return the numbers of actors, for `status` and the web page."""
         entries = self.directory.entries.values()
         waiting = [*self.directory.replaceable(now_s), *self.directory.startable(now_s)]
+        sizes = Counter(map(self._needs_of, waiting)).most_common(MAX_SHAPES)
         running = len(self.directory.launched) - len(self.directory.away)
         return Progress(
             wanted=sum(entry.is_wanted for entry in entries),
             running=running,
             ready=running,
             failed=sum(entry.fate == "failed" for entry in entries),
-            pending=tuple(Pending("", count, shape, texts) for (shape, texts, _), count in _shapes(waiting)),
+            pending=tuple(Pending("", count, needs.resources, needs.constraints) for needs, count in sizes),
             faults=(Fault("unplaced", len(waiting)),) if waiting else (),
         )
 
 
-def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...], bool], int]]:
-    """Count the actors by their resources, their constraints, and whether they are spread."""
-    shapes = (
-        (entry.spec.resources + WORKER_RESOURCES, entry.spec.constraints, bool(entry.spec.group)) for entry in entries
-    )
-    return Counter(shapes).most_common(MAX_SHAPES)
+def _by_kind(entries: Iterable[Entry]) -> dict[str, deque[Entry]]:
+    """Group the actors that are alike to the leader, by the key of their demand."""
+    kinds: dict[str, deque[Entry]] = {}
+    for entry in entries:
+        spec = entry.spec
+        kind = (spec.resources, spec.constraints, spec.group, spec.shared and _process_key(entry))
+        kinds.setdefault(digest_of(encode(kind)), deque()).append(entry)
+    return kinds
 
 
-def _process_key(entry: Entry) -> object:
+def _process_key(entry: Entry) -> bytes:
+    """Return what actors must have in common to share a worker."""
     spec = entry.spec
-    code = (entry.modules, spec.workdir, spec.environment, spec.image, encode(spec.surroundings))
-    return code, spec.secrets, spec.credential, spec.lane_ports, frozenset(spec.env.items())
+    code = (entry.modules, spec.workdir, spec.environment, spec.image, spec.surroundings)
+    return encode((code, spec.secrets, spec.credential, spec.lane_ports, sorted(spec.env.items())))
+
+
+def _is_joinable(entry: Entry) -> bool:
+    return entry.spec.shared and entry.release == __version__
 
 
 class _Site:
-    """An offer that is being filled, and the actors on its agent."""
+    """An offer that is being filled, and the shared workers on its agent."""
 
-    def __init__(self, offer: Offer) -> None:
+    def __init__(self, offer: Offer, directory: Directory) -> None:
         self.offer = offer
         self.tasks: list[Task] = []
+        self._directory = directory
         self._free = offer.resources
         self._carried_bytes = 0
-        self._members: Counter[str | None] = Counter()
-        #: What actors must have in common to share a worker -> an actor in such a worker.
-        self._shared: dict[object, Entry] = {}
+        here = (entry for entry in directory.launched.values() if entry.executor_id in offer.executor_ids)
+        #: An actor of each shared worker.
+        self._shared = {_process_key(entry): entry for entry in here if _is_joinable(entry)}
 
-    def note(self, entry: Entry, has_worker: bool) -> None:
-        """Count an actor on this agent."""
-        self._members[entry.spec.group] += entry.spec.group is not None
-        if entry.spec.shared and has_worker and entry.release == __version__:
-            self._shared[_process_key(entry)] = entry
-
-    def rank(self, group: str | None) -> tuple[int, int]:
-        """Lower is better: members of a group avoid each other, and then the most free cpus win."""
-        return self._members[group], -self._free.scalar("cpus")
+    def _neighbour_of(self, entry: Entry) -> Entry | None:
+        return self._shared.get(_process_key(entry)) if entry.spec.shared else None
 
     def has_capacity_for(self, entry: Entry) -> bool:
-        """Whether the actor would fit here."""
-        if first_unmet(map(parse_constraint, entry.spec.constraints), self.offer):
+        """Whether the actor fits the offer and the message. Its worker may have left, and a demand may lack
+        constraints that were too many for the leader."""
+        is_full = self._carried_bytes > MAX_TASKS_BYTES // 4
+        if is_full or first_unmet(map(parse_constraint, entry.spec.constraints), self.offer):
             return False
-        has_worker = entry.spec.shared and _process_key(entry) in self._shared
-        needed = entry.spec.resources if has_worker else entry.spec.resources + WORKER_RESOURCES
-        return self._free.take(needed) is not None
+        overhead = Resources() if self._neighbour_of(entry) else WORKER_RESOURCES
+        return self._free.take(entry.spec.resources + overhead) is not None
 
-    def place(self, entry: Entry, directory: Directory) -> str:
-        """Add the task of the actor's next incarnation, or return why it does not fit."""
+    def place(self, entry: Entry) -> None:
+        """Add the task of the next incarnation of an actor that fits."""
         spec = entry.spec
-        offer = self.offer
-        if unmet := first_unmet(map(parse_constraint, spec.constraints), offer):
-            return unmet
-        environment = directory.environment_of(entry)
-        carried_bytes = len(environment.requirements) + len(encode(spec.surroundings))
-        if self._carried_bytes + carried_bytes > MAX_TASKS_BYTES // 2:
-            return "the actor waits for the next offer, because one message holds no more"
-        neighbour = self._shared.get(_process_key(entry)) if spec.shared else None
-        overhead = Resources() if neighbour else self._free.take(WORKER_RESOURCES)
-        share = None if overhead is None else (self._free - overhead).take(spec.resources)
-        if overhead is None or share is None:
-            return f"the actor needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
-        self._free = self._free - overhead - share
+        neighbour = self._neighbour_of(entry)
+        overhead = self._take(Resources() if neighbour else WORKER_RESOURCES)
+        share = self._take(spec.resources)
         worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
-        self._carried_bytes += carried_bytes
+
+        environment = self._directory.environment_of(entry)
+        self._carried_bytes += len(environment.requirements) + len(encode(spec.surroundings))
         command = with_modules(environment.command(WORKER_MODULE, spec.surroundings), spec.workdir)
         secrets = tuple(dict.fromkeys(spec.secrets + command.secrets))
         command = msgspec.structs.replace(command, env=spec.env, secrets=secrets, credential=spec.credential)
         executor = ExecutorInfo(ExecutorId(worker[0]), command, worker[1], SHUTDOWN_GRACE_MS)
         data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports, program=entry.program))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))
-        directory.launch(entry, offer.agent_id, offer.hostname, *worker)
-        self.note(entry, has_worker=True)
-        return ""
+        self._directory.launch(entry, self.offer.agent_id, self.offer.hostname, *worker)
+        if spec.shared:
+            self._shared[_process_key(entry)] = entry
+
+    def _take(self, wanted: Resources) -> Resources:
+        part = self._free.take(wanted)
+        assert part is not None
+        self._free -= part
+        return part
 
 
 def supervisor_of(spec: object) -> ActorSupervisor:

@@ -95,7 +95,7 @@ KINDS = {
         unit=("actor", "actors"),
     ),
     "commands": KindProperties(declares_batch_demand=True, may_fix_ports=True),
-    "calls": KindProperties(delivers_results=True),
+    "calls": KindProperties(declares_batch_demand=True, delivers_results=True),
 }
 """The properties of each built-in kind of job, by the kind's name."""
 

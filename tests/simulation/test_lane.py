@@ -286,7 +286,7 @@ def test_short_calls_do_not_run_into_their_lane_tasks_time_limit_while_no_master
         world.sim.master.crash()  # the scheduler asks for the default when it registers
         world.sim.master.start()
     else:
-        world.framework.limit_ms = 60_000
+        world.framework.waits.limit_ms = 60_000
     world.sim.run(15)
     world.submit(1)
     world.finish()

@@ -221,12 +221,11 @@ class ClusterExecutor(Executor):
         framework = CallableFramework(
             worker, share, slots, task.retries, calls, self._max_workers, settings.masters, dialer, calls.channel
         )
-        framework.constraints = framework.waits.constraints = task.parsed_constraints("task")
-        framework.limit_ms = framework.waits.limit_ms = limit_ms
+        framework.waits.constraints = task.parsed_constraints("task")
+        framework.waits.limit_ms = limit_ms
         framework.grace_ms = duration_ms(task.kill_grace, "kill_grace")
         framework.first_parcels = (program, first_call) if first_call else (program,)
         framework.waits.is_nested = environment.CONTAINER_ID in os.environ
-        framework.labels = {"mesos-actor/kind": "calls"}
         framework.extra_post_capacity = 2 * max_pending  # each call may be submitted and cancelled
         job.configure(framework, name)
         if "mem" not in given:

@@ -1,49 +1,39 @@
-"""Tells the user why calls wait, and declares the demand of waiting calls to the leader. Pure."""
+"""Declares the demand of calls to the leader, and words why they wait. Pure.
+
+The demand is a standing one, without keys: calls come and go far too quickly to be declared one by one. So the leader
+offers every host that suits a call, and the scheduler picks the call and the worker for each.
+"""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Sequence
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import Constraint, with_constraints
-from mesos_actor.protocol.ids import Role, id_number
-from mesos_actor.protocol.messages.clients import Needs, QueryResult
+from mesos_actor.features.jobs.wants import WaitReporter, beside_worker, no_capacity_text
+from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.messages.clients import Needs
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.suggestions import command
 
-WAITS = "waits"
-"""Name of the timer and of the query to the master."""
-POOLS = "pools"
-"""The name of the timer and of the query that ask whether the cluster has pools."""
-POOLS_LOOK_S = 1.0
-"""The delay before the leader is first asked whether the cluster has pools."""
 BACKLOG = "backlog"
-"""The name of the timer that fires when calls have queued for BACKLOG_S."""
+"""The name of the timer at which waiting calls ask for more than the free capacity."""
+STALLED_S = 1.0
+"""Calls ask for more capacity after this time if none of them runs."""
 BACKLOG_S = 15.0
 """Calls that queue behind running ones for this long ask for more capacity. A short burst must not preempt anything."""
 ANY_NUMBER = 1_000_000
 """The count in a demand that stands for any number of calls."""
 MAX_ASKED_CONSTRAINTS = 25
 """The most constraints that a query to the leader has space for."""
-FIRST_LOOK_S = 4.0
-"""How long calls wait before the first check for the reason."""
-NEXT_LOOK_S = 30.0
-"""Interval between checks after the first. The reason is reported again only if it changes."""
 
 
 class CallWaits:
-    """Finds out why the calls of `framework` wait, and asks for capacity for them. A call needs `share`, and a new
-    worker `overhead`. `tell` reports the reason."""
+    """Asks for capacity for the calls of `framework`, and tells why they wait. A call needs `share`, and a new worker
+    `overhead`. `tell` shows a line to the user."""
 
     def __init__(
-        self,
-        framework: BuiltInFramework,
-        overhead: Resources,
-        share: Resources,
-        masters: str,
-        tell: Callable[[str], None],
+        self, framework: BuiltInFramework, overhead: Resources, share: Resources, tell: Callable[[str], None]
     ) -> None:
         self._framework = framework
         self._overhead = overhead
@@ -52,103 +42,58 @@ class CallWaits:
         self.limit_ms = 0
         #: Whether the submitter is itself a task.
         self.is_nested = False
-        self._masters = masters
-        self._tell = tell
-        self._waiting = False
-        self._has_backlog = False
+        self.awaits_modules = False
         #: Why the latest agent that could not run our workers was given up.
         self.refusal = ""
-        #: Whether the cluster starts hosts by demand.
-        self.has_pools = False
-        self._has_demand = False
-        self._told = ""
+        self.reporter = WaitReporter(framework, lambda: [self.needs()], self._explain, self._say)
+        self._tell = tell
+        self._is_stalled = self._has_backlog = self._is_pressing = False
 
     def needs(self) -> Needs:
         """Return what a call needs together with a new worker."""
         constraints = tuple(map(str, self.constraints[:MAX_ASKED_CONSTRAINTS]))
         return Needs(Role(self._framework.roles[0]), self._overhead + self.share, constraints)
 
-    def set_waiting(self, waiting: bool) -> None:
-        """Record whether calls are queued while none is running."""
-        if waiting != self._waiting:
-            self._waiting = waiting
-            self._told = ""
-            if waiting:
-                self._framework.set_timer(WAITS, FIRST_LOOK_S)
-                self._framework.set_timer(POOLS, POOLS_LOOK_S)
-            else:
-                self._framework.cancel_timer(WAITS)
-                self._withdraw_demand()
-
-    def set_backlog(self, has_backlog: bool) -> None:
-        """Record whether more calls could run than do, while some do."""
-        if has_backlog != self._has_backlog:
-            self._has_backlog = has_backlog
-            if has_backlog:
-                self._framework.set_timer(BACKLOG, BACKLOG_S)
-            else:
-                self._framework.cancel_timer(BACKLOG)
-                self._withdraw_demand()
-
-    def look_for_pools(self) -> None:
-        """Ask whether the cluster starts hosts by demand."""
-        if self._waiting:
-            self._framework.set_timer(POOLS, NEXT_LOOK_S)
-            self._framework.query("pools/list", {}, POOLS)
-
-    def declare_demand(self, count: int) -> None:
-        """Ask for capacity for so many further calls with new workers: elastic work yields, and pools start hosts."""
-        if not (self._waiting or self._has_backlog):
+    def update(self, is_stalled: bool, has_backlog: bool) -> None:
+        """`is_stalled`: calls are queued while none runs. `has_backlog`: more could run than do, while some do."""
+        if (is_stalled, has_backlog) == (self._is_stalled, self._has_backlog):
             return
 
-        # A call in a worker that exists needs less. Without the spare demand, no such capacity would be offered.
-        role = Role(self._framework.roles[0])
-        with_worker = self._overhead + self.share
-        demands = (
-            Demand(role, with_worker, count, time_limit_ms=self.limit_ms),
-            Demand(role, self.share, ANY_NUMBER, spare=ANY_NUMBER, time_limit_ms=self.limit_ms),
-        )
-        self._framework.request_demand(with_constraints([(demand, self.constraints) for demand in demands]))
-        self._has_demand = True
-        if self._has_backlog:
-            self._framework.set_timer(BACKLOG, BACKLOG_S)
-
-    def _withdraw_demand(self) -> None:
-        if self._has_demand:
-            self._has_demand = False
-            self._framework.request_demand(())
-
-    def on_timer(self, awaits_modules: bool) -> None:
-        """Look for the reason why calls are still waiting."""
-        self._framework.set_timer(WAITS, NEXT_LOOK_S)
-        if self._framework.connected and awaits_modules:
-            self._report("the program's own modules are still being sent to the masters")
-        elif self._framework.connected:
-            self._framework.query("fit", self.needs().match(), WAITS)
+        self._is_stalled = is_stalled
+        self._has_backlog = has_backlog
+        if self._is_pressing:
+            self.declare(0)
+        if is_stalled:
+            self.reporter.watch()
         else:
-            self._report(f"no master answers at {self._masters}; see: mesos-actor status")
+            self.reporter.stop()
+        if is_stalled or has_backlog:
+            self._framework.set_timer(BACKLOG, STALLED_S if is_stalled else BACKLOG_S)
+        else:
+            self._framework.cancel_timer(BACKLOG)
 
-    def on_fit(self, result: QueryResult) -> None:
-        """Report the reason, given the leader's answer to the query `fit`. A postponed answer tells nothing."""
-        if not self._waiting or result.next:
-            return
-        if result.rows:
-            self._report(f"for a call with its worker, {json.loads(result.rows[0])['text']}")
-        elif self.has_pools and not self.refusal:
-            self._report(f"the calls wait for a host; see: {command('why', id_number(self._framework.framework_id))}")
-        elif self.refusal:
-            self._report(self.refusal)
-        elif self.constraints:
-            self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor hosts")
-        elif self.is_nested:
-            self._report(
+    def declare(self, count: int) -> None:
+        """Ask for any free capacity. For `count` calls with new workers, elastic work yields and pools start hosts."""
+        with_worker = Demand(Role(self._framework.roles[0]), self.needs().resources, count, time_limit_ms=self.limit_ms)
+        demands = (with_worker, beside_worker(with_worker, self.share, ANY_NUMBER))
+        self._framework.request_demand(with_constraints((each, self.constraints) for each in demands if each.count))
+        self._is_pressing = bool(count)
+        if self._is_stalled or self._has_backlog:
+            self._framework.set_timer(BACKLOG, STALLED_S if self._is_stalled and not count else BACKLOG_S)
+
+    def _say(self, why: str) -> None:
+        self._tell(f"no call runs yet: {why}" if self._is_stalled else why)
+
+    def _explain(self, needs: Needs, obstacle: str) -> None:
+        if self.awaits_modules:
+            why = "the program's own modules are still being sent to the masters"
+        elif obstacle:
+            why = f"for a call with its worker, {obstacle}"
+        elif self.is_nested and not (self.refusal or self.constraints):
+            why = (
                 "all hosts are in use, and a call or task that waits for calls keeps its resources; leave "
                 "capacity free with smaller `max_workers` or `cpus` for the outer calls"
             )
         else:
-            self._report(f"all hosts are in use; see: {command('why', id_number(self._framework.framework_id))}")
-
-    def _report(self, why: str) -> None:
-        if why != self._told:
-            self._told = why
-            self._tell(f"no call runs yet: {why}")
+            why = self.refusal or no_capacity_text(self._framework.framework_id, needs.constraints)
+        self.reporter.say(why)

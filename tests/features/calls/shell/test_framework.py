@@ -645,18 +645,15 @@ def look(bench: Bench, *obstacles: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("obstacles", "has_pools", "said"),
+    ("obstacles", "said"),
     [
-        (["no host has 1.1 cpus"], False, "for a call with its worker, no host has 1.1 cpus"),
-        (["no host has 1.1 cpus"], True, "for a call with its worker, no host has 1.1 cpus"),
-        ([], False, "all hosts are in use; see: mesos-actor"),
-        ([], True, "the calls wait for a host; see: mesos-actor"),
+        (["no host has 1.1 cpus"], "for a call with its worker, no host has 1.1 cpus"),
+        ([], "no host has capacity for it yet; see: mesos-actor"),
     ],
 )
-def test_a_line_says_why_nothing_runs_once(obstacles: list[str], has_pools: bool, said: str) -> None:
+def test_a_line_says_why_nothing_runs_once(obstacles: list[str], said: str) -> None:
     bench = Bench()
     bench.submit(1)
-    bench.framework.waits.has_pools = has_pools
 
     look(bench, *obstacles)
     look(bench, *obstacles)

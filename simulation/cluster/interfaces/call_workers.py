@@ -40,7 +40,7 @@ from mesos_actor.features.workers.values import SEED_BYTES, Answer, Handle, Keep
 from mesos_actor.protocol.ids import ExecutorId, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import Update
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Task
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, Task
 from mesos_actor.protocol.ownership import EVICTORS
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
@@ -64,7 +64,9 @@ class SimSubmitter:
     memory, and otherwise none.
     """
 
-    def __init__(self, sim: Stage, rng: random.Random, retries: int, is_near: bool, least_mem_mib: int = 0) -> None:
+    def __init__(
+        self, sim: Stage, rng: random.Random, retries: int, is_near: bool, least_mem_mib: int = 0, image: str = ""
+    ) -> None:
         self.stage = sim
         self.rng = rng
         self.follows_partitions = False
@@ -91,7 +93,9 @@ class SimSubmitter:
         self._retries = retries
         sim.world.listen(Update, self._note_eviction)
 
-        command = Command(("call-worker", str(len(sim.frameworks))))
+        command = Command(
+            ("call-worker", str(len(sim.frameworks))), container=ContainerSpec(image=image) if image else None
+        )
         sim.executors.programs[command.argv] = lambda _host: SimWorker(self)
         pattern = ExecutorInfo(ExecutorId("calls"), command, Resources.of(mem=64))
         share = Resources.of(cpus=1, mem=least_mem_mib)

@@ -30,8 +30,8 @@ from mesos_actor.actors.master_parts.problems.problem import Problem
 from mesos_actor.apps.cli.app import command_tree
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.daemon import config
-from mesos_actor.features.calls import lane
-from mesos_actor.features.calls.shell import pickling, results, wire
+from mesos_actor.features.calls import lane, wire
+from mesos_actor.features.calls.shell import pickling, results
 from mesos_actor.features.calls.shell import unpickling as former_unpickling
 from mesos_actor.features.history import job_rows
 from mesos_actor.features.job_client.shell.outputs.output_plan import OutputPlan

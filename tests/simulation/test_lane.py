@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.features.calls import lane_tasks as lane_tasks_module
 from mesos_actor.features.calls.lane import PIECE_BYTES, JournalReader, Receiver, Sender
-from mesos_actor.features.calls.shell import lane_tasks as lane_tasks_module
+from mesos_actor.features.calls.lane_tasks import LANE_TASK, LaneTasks
 from mesos_actor.features.calls.shell.framework import Closing
-from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK, LaneTasks
-from mesos_actor.features.calls.shell.state import Returned
-from mesos_actor.features.calls.shell.wire import ENDED
+from mesos_actor.features.calls.state import Returned
+from mesos_actor.features.calls.wire import ENDED
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
 from mesos_actor.simulation.cluster.interfaces.call_workers import SimWorker

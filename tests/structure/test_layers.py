@@ -216,6 +216,8 @@ def test_pure_modules_import_nothing_that_touches_the_world() -> None:
     allowed |= {_name(path) for path in _pure_modules()}
     only_in = {
         "features/user_actors/value_types.py": {"datetime", "pathlib", "uuid"},  # for their types
+        "features/calls/content.py": {"concurrent.futures"},  # for a type
+        "features/calls/kept.py": {"weakref"},  # to learn that the program has dropped a value
         "features/mesos_api/master/prometheus.py": {"prometheus_client"},  # for its formats
     }
     impure = []

@@ -12,7 +12,7 @@ import pytest
 import torch
 
 from mesos_actor.features.calls.shell.results import opened, raised, returned
-from mesos_actor.features.calls.shell.wire import WorkerSettings
+from mesos_actor.features.calls.wire import WorkerSettings
 from mesos_actor.features.workers.shell.parcels import CallPickler
 
 CUTS: dict[str, Callable[[Any], Any]] = {

@@ -1,4 +1,4 @@
-"""The file by which a submitter learns whether a call had begun when its worker was lost.
+"""Creates the file that begun_lines.py describes.
 
 This imports little, because a worker creates the file before it imports the rest.
 """
@@ -7,16 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-BEGUN = "begun"
-"""The file in a worker's sandbox that names, in a line for each slot, the call that began last. The last line is
-the boot id of the host."""
-BEGUN_LINE_BYTES = 64
-"""The length of one slot's line in the BEGUN file."""
-
-
-def begun_line(task_id: str) -> bytes:
-    """Return one slot's line in the `BEGUN` file. Call ids are much shorter than the line."""
-    return task_id.encode()[: BEGUN_LINE_BYTES - 1].ljust(BEGUN_LINE_BYTES - 1) + b"\n"
+from mesos_actor.features.calls.begun_lines import BEGUN, BEGUN_LINE_BYTES, begun_line
 
 
 def create_begun_file(sandbox: Path, slots: int) -> None:

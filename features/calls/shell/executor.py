@@ -23,9 +23,9 @@ from typing import Any, ParamSpec, TypeVar, Unpack
 import msgspec
 
 from mesos_actor.actors.framework_parts.absence import leaving_text
+from mesos_actor.features.calls.begun_lines import BEGUN
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.lane import MAX_FRAME_BYTES
-from mesos_actor.features.calls.shell.begun_file import BEGUN
-from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.framework import CallableFramework
 from mesos_actor.features.calls.shell.futures import TERMINATION_GRACE_S, CallFuture, Calls
 from mesos_actor.features.calls.shell.pickling import (
@@ -36,7 +36,7 @@ from mesos_actor.features.calls.shell.pickling import (
     pickled_program,
 )
 from mesos_actor.features.calls.shell.results import RemoteError, RemoteTraceback, WorkerLost
-from mesos_actor.features.calls.shell.wire import RESULTS, WorkerSettings
+from mesos_actor.features.calls.wire import RESULTS, WorkerSettings
 from mesos_actor.features.job_client.shell.admitting.programs import TIMEOUT_S, ProgramJob
 from mesos_actor.features.jobs.shell.watchdog import Watchdog
 from mesos_actor.features.jobs.specs.front_ends import CALLS

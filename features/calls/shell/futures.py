@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.shell.framework import (
     Broken,
     CallableFramework,
@@ -34,19 +34,11 @@ from mesos_actor.features.calls.shell.framework import (
     Submitted,
     Terminate,
 )
+from mesos_actor.features.calls.shell.framing import framed, read_framed
 from mesos_actor.features.calls.shell.pickling import snapshot_of, with_inputs
 from mesos_actor.features.calls.shell.results import InitializerFailed, WorkerLost, opened
-from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
-from mesos_actor.features.calls.shell.wire import (
-    ENDED,
-    FAILURE,
-    VALUE,
-    FileNote,
-    LaneAddress,
-    channel_name,
-    framed,
-    read_framed,
-)
+from mesos_actor.features.calls.state import UNREAD, Call, Returned
+from mesos_actor.features.calls.wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, channel_name
 from mesos_actor.features.workers.shell.outbox import own_boot_id
 from mesos_actor.features.workers.shell.unpickling import map_file
 from mesos_actor.features.workers.values import Handle, Part

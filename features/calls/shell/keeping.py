@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from mesos_actor.features.calls.shell import wire
+from mesos_actor.features.calls import wire
 from mesos_actor.features.workers.inbox import LOOK_AGAIN_S, no_space_text
 from mesos_actor.features.workers.shell.namespace import adopted
 from mesos_actor.features.workers.shell.parcels import Pickling, pickled_in_parts

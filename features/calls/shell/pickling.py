@@ -11,7 +11,7 @@ from functools import cache, partial
 from types import FunctionType, SimpleNamespace
 from typing import Any, NamedTuple, TypeVar
 
-from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.workers.shell.modules import OwnModules
 from mesos_actor.features.workers.shell.namespace import own_script
 from mesos_actor.features.workers.shell.outbox import OUTBOX

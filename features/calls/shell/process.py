@@ -25,19 +25,12 @@ from typing import Any, BinaryIO, NoReturn
 import cloudpickle
 import msgspec
 
+from mesos_actor.features.calls import wire
+from mesos_actor.features.calls.begun_lines import BEGUN, BEGUN_LINE_BYTES, begun_line
 from mesos_actor.features.calls.lane import STARTED, Payload, entry_end
-from mesos_actor.features.calls.shell import wire
-from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES, begun_line
+from mesos_actor.features.calls.shell.framing import framed, read_framed
 from mesos_actor.features.calls.shell.results import InitializerFailed, raised, returned, short_result
-from mesos_actor.features.calls.shell.wire import (
-    CallData,
-    Setup,
-    WorkerSettings,
-    channel_name,
-    framed,
-    read_framed,
-    result_name,
-)
+from mesos_actor.features.calls.wire import CallData, Setup, WorkerSettings, channel_name, result_name
 from mesos_actor.features.workers.shell.bootstrap import add_user_folders
 from mesos_actor.features.workers.shell.handles import UNFINISHED
 from mesos_actor.features.workers.shell.namespace import adopted, explain, find_or_load

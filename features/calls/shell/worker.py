@@ -27,6 +27,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesos_actor.actors.executor import Executor
+from mesos_actor.features.calls import wire
+from mesos_actor.features.calls.begun_lines import BEGUN, BEGUN_LINE_BYTES, begun_line
 from mesos_actor.features.calls.lane import (
     MAX_FRAME_BYTES,
     MAX_WINDOW_CALLS,
@@ -37,17 +39,10 @@ from mesos_actor.features.calls.lane import (
     Request,
 )
 from mesos_actor.features.calls.peers import PeerFrame, Peers, Unfetched
-from mesos_actor.features.calls.shell import wire
-from mesos_actor.features.calls.shell.begun_file import BEGUN, BEGUN_LINE_BYTES, begun_line, create_begun_file
+from mesos_actor.features.calls.shell.begun_file import create_begun_file
+from mesos_actor.features.calls.shell.framing import framed
 from mesos_actor.features.calls.shell.results import raised
-from mesos_actor.features.calls.shell.wire import (
-    CallData,
-    LaneAddress,
-    Setup,
-    WorkerSettings,
-    channel_name,
-    framed,
-)
+from mesos_actor.features.calls.wire import CallData, LaneAddress, Setup, WorkerSettings, channel_name
 from mesos_actor.features.workers.inbox import Inbox, Source
 from mesos_actor.features.workers.shell.bootstrap import problems
 from mesos_actor.features.workers.shell.output import OutputTail

@@ -18,6 +18,9 @@ from typing import Any
 from msgspec.msgpack import decode, encode
 
 from mesos_actor.actors.executor import Executor, ExecutorActor
+from mesos_actor.features.calls import wire
+from mesos_actor.features.calls.begun_lines import BEGUN, begun_line
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.lane import (
     MAX_FRAME_BYTES,
     OVERDUE_S,
@@ -29,11 +32,8 @@ from mesos_actor.features.calls.lane import (
     entry_end,
 )
 from mesos_actor.features.calls.peers import PeerFrame, Peers, Unfetched
-from mesos_actor.features.calls.shell import wire
-from mesos_actor.features.calls.shell.begun_file import BEGUN, begun_line
-from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.framework import CallableFramework, Cancelled, Closing, Submitted, Terminate
-from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
+from mesos_actor.features.calls.state import UNREAD, Call, Returned
 from mesos_actor.features.workers.inbox import Inbox, Source
 from mesos_actor.features.workers.shell.store import MemoryStore
 from mesos_actor.features.workers.values import SEED_BYTES, Answer, Handle, Keeping, Manifest, Parcel, Part, Read

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
+from mesos_actor.features.calls.lane_tasks import LANE_TASK
 from mesos_actor.features.jobs.summary import has_ended
 from tests.cluster.front_ends.lab import Lab, Trial
 from tests.cluster.real_cluster import until

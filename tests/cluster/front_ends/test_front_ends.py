@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from mesos_actor import ClusterExecutor, InvalidInput
-from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
+from mesos_actor.features.calls.lane_tasks import LANE_TASK
 from mesos_actor.features.commands.instances import MAX_FOLLOWED
 from mesos_actor.features.job_client.shell.admitting.programs import ProgramJob
 from mesos_actor.features.jobs.specs.front_ends import ACTORS

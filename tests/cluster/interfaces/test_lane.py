@@ -13,8 +13,8 @@ from typing import Any
 import psutil
 import pytest
 
+from mesos_actor.features.calls.lane_tasks import LANE_TASK
 from mesos_actor.features.calls.shell.executor import CallFuture, ClusterExecutor, WorkerLost
-from mesos_actor.features.calls.shell.lane_tasks import LANE_TASK
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.transport.lane import LaneDialer
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until

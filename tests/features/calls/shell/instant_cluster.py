@@ -11,8 +11,8 @@ from typing import Any
 from mesos_actor.actors.actor import Actor, Context, handles
 from mesos_actor.features.calls.shell.executor import ClusterExecutor
 from mesos_actor.features.calls.shell.process import outcome
-from mesos_actor.features.calls.shell.wire import ENDED, WorkerSettings
 from mesos_actor.features.calls.shell.worker import CallProcess, prepare
+from mesos_actor.features.calls.wire import ENDED, WorkerSettings
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,

@@ -17,7 +17,7 @@ import pytest
 from mesos_actor.actors import callbacks
 from mesos_actor.features.calls.shell.executor import ClusterExecutor, RemoteError, RemoteTraceback
 from mesos_actor.features.calls.shell.results import opened
-from mesos_actor.features.calls.shell.wire import VALUE
+from mesos_actor.features.calls.wire import VALUE
 from mesos_actor.features.workers import values
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.logs import MemoryLog

@@ -12,19 +12,13 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import CancelTimer, Send, SetTimer, Stop
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
+from mesos_actor.features.calls.begun_lines import BEGUN, begun_line
+from mesos_actor.features.calls.content import CallContent
+from mesos_actor.features.calls.reads import MAX_READS
 from mesos_actor.features.calls.shell import framework as callable_framework
-from mesos_actor.features.calls.shell.begun_file import BEGUN, begun_line
-from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.framework import (
-    MAX_STARTS,
-    CallableFramework,
-    Cancelled,
-    Closing,
-    Deferred,
-    Submitted,
-)
-from mesos_actor.features.calls.shell.reads import MAX_READS
-from mesos_actor.features.calls.shell.wire import (
+from mesos_actor.features.calls.shell.framework import CallableFramework, Cancelled, Closing, Deferred, Submitted
+from mesos_actor.features.calls.tracker import MAX_STARTS
+from mesos_actor.features.calls.wire import (
     ENDED,
     FILE,
     FORGET,

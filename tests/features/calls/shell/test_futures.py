@@ -14,10 +14,10 @@ import cloudpickle
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.shell import futures as call_futures
-from mesos_actor.features.calls.shell.content import CallContent
 from mesos_actor.features.calls.shell.futures import OPENED_APART_BYTES, CallFuture, Calls
-from mesos_actor.features.calls.shell.wire import VALUE, FileNote, LaneAddress
+from mesos_actor.features.calls.wire import VALUE, FileNote, LaneAddress
 from mesos_actor.features.workers.values import (
     Manifest,
     Parcel,

@@ -6,7 +6,7 @@ import gc
 
 import pytest
 
-from mesos_actor.features.calls.shell import kept, workers
+from mesos_actor.features.calls import kept, workers
 from mesos_actor.features.calls.shell.framework import Closing
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.simulation.cluster.interfaces.call_workers import RANDOM, SimWorker

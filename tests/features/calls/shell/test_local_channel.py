@@ -15,11 +15,12 @@ from msgspec.structs import replace
 
 from mesos_actor.actors import callbacks
 from mesos_actor.actors.built_in_framework import BuiltInFramework
-from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.shell.framework import Closing
+from mesos_actor.features.calls.shell.framing import framed, read_framed
 from mesos_actor.features.calls.shell.futures import MAX_LOCAL_CALL_BYTES, Calls, LocalChannel
-from mesos_actor.features.calls.shell.state import UNREAD, Returned
-from mesos_actor.features.calls.shell.wire import ENDED, LaneAddress, channel_name, framed, read_framed
+from mesos_actor.features.calls.state import UNREAD, Returned
+from mesos_actor.features.calls.wire import ENDED, LaneAddress, channel_name
 from mesos_actor.features.workers.values import (
     Manifest,
     Parcel,

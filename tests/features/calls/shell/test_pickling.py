@@ -14,7 +14,7 @@ import pytest
 
 from mesos_actor.features.calls.shell import pickling
 from mesos_actor.features.calls.shell.pickling import MAX_CACHED_BYTES, MAX_CACHED_FUNCTIONS, FunctionCache
-from mesos_actor.features.calls.shell.wire import CallData
+from mesos_actor.features.calls.wire import CallData
 
 CHANGES = [
     ("x = 1; f = lambda: x", "x = True"),

@@ -12,7 +12,7 @@ import pytest
 
 from mesos_actor.features.calls.shell import results
 from mesos_actor.features.calls.shell.results import RemoteTraceback, opened, raised, returned
-from mesos_actor.features.calls.shell.wire import WorkerSettings
+from mesos_actor.features.calls.wire import WorkerSettings
 from mesos_actor.features.workers.shell.unpickling import HUGE_BYTES, map_file
 
 

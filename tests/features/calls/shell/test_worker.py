@@ -21,12 +21,20 @@ import pytest
 
 from mesos_actor.actors.actor import Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.lane import Request
-from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.shell.framing import framed
 from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
-from mesos_actor.features.calls.shell.wire import (
+from mesos_actor.features.calls.shell.worker import (
+    CallableExecutor,
+    CallOutcome,
+    CallProcess,
+    LaneServer,
+    prepare,
+)
+from mesos_actor.features.calls.wire import (
     ENDED,
     FAILURE,
     FILE,
@@ -36,14 +44,6 @@ from mesos_actor.features.calls.shell.wire import (
     WRONG_PYTHON,
     FileNote,
     WorkerSettings,
-    framed,
-)
-from mesos_actor.features.calls.shell.worker import (
-    CallableExecutor,
-    CallOutcome,
-    CallProcess,
-    LaneServer,
-    prepare,
 )
 from mesos_actor.features.workers import inbox
 from mesos_actor.features.workers.inbox import Inbox

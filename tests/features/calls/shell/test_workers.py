@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor import Framework
-from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.state import Call
-from mesos_actor.features.calls.shell.workers import Links, Workers
+from mesos_actor.features.calls.content import CallContent
+from mesos_actor.features.calls.state import Call
+from mesos_actor.features.calls.workers import Links, Workers
 from mesos_actor.features.workers.values import Block, Manifest, Parcel, Part
 from mesos_actor.protocol.ids import AgentId, ExecutorId, OfferId, Role
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, Offer

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.calls.shell.content import CallContent
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.shell.pickling import FunctionCache
 from mesos_actor.features.workers.shell import outbox
 from mesos_actor.features.workers.shell.handles import ClusterHandle

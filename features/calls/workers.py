@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from mesos_actor.actors.framework import Framework
 from mesos_actor.features.calls.lane import Request
 from mesos_actor.features.calls.peers import Dialer
-from mesos_actor.features.calls.shell.state import Call, Worker, is_leaving
-from mesos_actor.features.calls.shell.wire import ADDRESS, RELAYED, RETIRE, LaneAddress
+from mesos_actor.features.calls.state import Call, Worker, is_leaving
+from mesos_actor.features.calls.wire import ADDRESS, RELAYED, RETIRE, LaneAddress
 from mesos_actor.features.workers.environment import with_modules
 from mesos_actor.features.workers.values import size_of
 from mesos_actor.protocol.errors import LocalError

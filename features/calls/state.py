@@ -7,8 +7,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.wire import ENDED, FileNote, LaneAddress
+from mesos_actor.features.calls.content import CallContent
+from mesos_actor.features.calls.wire import ENDED, FileNote, LaneAddress
 from mesos_actor.features.workers.values import Part
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.containers import FileData

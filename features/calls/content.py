@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from mesos_actor.features.calls.shell.wire import CallData
+from mesos_actor.features.calls.wire import CallData
 from mesos_actor.features.workers.values import Block, Holder, Keeping, Parcel, Part
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
-from mesos_actor.features.calls.shell.wire import FORGET, FileNote
+from mesos_actor.features.calls.wire import FORGET, FileNote
 from mesos_actor.protocol.flow import Download, Flows
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.values import Status

@@ -20,10 +20,10 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.features.calls import wire
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.peers import Unfetched
-from mesos_actor.features.calls.shell import wire
-from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.state import Call, Submitter, Worker
+from mesos_actor.features.calls.state import Call, Submitter, Worker
 from mesos_actor.features.workers.values import (
     MAX_VALUE_BYTES,
     Block,

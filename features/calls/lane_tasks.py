@@ -10,12 +10,12 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
+from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.lane import PIECE_BYTES, WINDOW_US, Reply, Request, Sender
-from mesos_actor.features.calls.shell.content import CallContent
-from mesos_actor.features.calls.shell.reads import MAX_READ_ATTEMPTS
-from mesos_actor.features.calls.shell.state import UNREAD, Borrower, Call, Returned, Submitter, Worker, is_missing
-from mesos_actor.features.calls.shell.wire import FAILURE, FILE, FORGET, RESULTS, channel_name, result_name
-from mesos_actor.features.calls.shell.workers import TICK_S, Links
+from mesos_actor.features.calls.reads import MAX_READ_ATTEMPTS
+from mesos_actor.features.calls.state import UNREAD, Borrower, Call, Returned, Submitter, Worker, is_missing
+from mesos_actor.features.calls.wire import FAILURE, FILE, FORGET, RESULTS, channel_name, result_name
+from mesos_actor.features.calls.workers import TICK_S, Links
 from mesos_actor.protocol.flow import PATIENCE_S
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.containers import FileData

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import Constraint, with_constraints
+from mesos_actor.features.calls.workers import COPY_SHARE
 from mesos_actor.features.jobs.wants import WaitReporter, beside_worker, no_capacity_text
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.clients import Needs
@@ -47,21 +48,24 @@ class CallWaits:
         self.refusal = ""
         self.reporter = WaitReporter(framework, lambda: [self.needs()], self._explain, self._say)
         self._tell = tell
-        self._is_stalled = self._has_backlog = self._is_pressing = False
+        self._is_stalled = self._has_backlog = self._has_copy = self._is_pressing = False
 
     def needs(self) -> Needs:
         """Return what a call needs together with a new worker."""
         constraints = tuple(map(str, self.constraints[:MAX_ASKED_CONSTRAINTS]))
         return Needs(Role(self._framework.roles[0]), self._overhead + self.share, constraints)
 
-    def update(self, is_stalled: bool, has_backlog: bool) -> None:
-        """`is_stalled`: calls are queued while none runs. `has_backlog`: more could run than do, while some do."""
-        if (is_stalled, has_backlog) == (self._is_stalled, self._has_backlog):
+    def update(self, is_stalled: bool, has_backlog: bool, has_copy: bool) -> None:
+        """`is_stalled`: calls are queued while none runs. `has_backlog`: more could run than do, while some do.
+        `has_copy`: the next task copies kept values, and so needs next to nothing."""
+        if (is_stalled, has_backlog, has_copy) == (self._is_stalled, self._has_backlog, self._has_copy):
             return
 
+        is_outdated = self._is_pressing or has_copy != self._has_copy
+        self._has_copy = has_copy
         self._is_stalled = is_stalled
         self._has_backlog = has_backlog
-        if self._is_pressing:
+        if is_outdated:
             self.declare(0)
         if is_stalled:
             self.reporter.watch()
@@ -75,7 +79,7 @@ class CallWaits:
     def declare(self, count: int) -> None:
         """Ask for any free capacity. For `count` calls with new workers, elastic work yields and pools start hosts."""
         with_worker = Demand(Role(self._framework.roles[0]), self.needs().resources, count, time_limit_ms=self.limit_ms)
-        demands = (with_worker, beside_worker(with_worker, self.share, ANY_NUMBER))
+        demands = (with_worker, beside_worker(with_worker, COPY_SHARE if self._has_copy else self.share, ANY_NUMBER))
         self._framework.request_demand(with_constraints((each, self.constraints) for each in demands if each.count))
         self._is_pressing = bool(count)
         if self._is_stalled or self._has_backlog:

@@ -16,10 +16,11 @@ from mesos_actor.features.commands.reads import Reads
 from mesos_actor.features.commands.results import CommandLocation, CommandResult, CommandState
 from mesos_actor.features.commands.runs import Attempt, CommandRun
 from mesos_actor.features.commands.streams import OutputStreams
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.engine import Engine
 from mesos_actor.features.jobs.batch.observer import Observer
 from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.jobs.wants import WAITS, WaitReporter
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S

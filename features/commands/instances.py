@@ -18,10 +18,10 @@ from mesos_actor.features.commands.attended import AttendedEngine
 from mesos_actor.features.commands.input import FEED, Feeder, InputRead
 from mesos_actor.features.commands.results import CommandLocation, CommandResult, CommandState
 from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.output_names import DISCARD
 from mesos_actor.features.jobs.batch.records import Instance
-from mesos_actor.features.jobs.ends import is_killed_on_purpose
+from mesos_actor.features.jobs.ends import AttemptEnd, is_killed_on_purpose
 from mesos_actor.features.jobs.lost_hosts import are_too_many, give_up_text
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.protocol import instructions

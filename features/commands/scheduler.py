@@ -18,11 +18,12 @@ from mesos_actor.features.commands.attended import AttendedEngine
 from mesos_actor.features.commands.reads import OutputCursor
 from mesos_actor.features.commands.results import CommandResult, CommandState
 from mesos_actor.features.commands.runs import Chunk, CommandRun
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.batch.pending import PendingQueue
 from mesos_actor.features.jobs.batch.records import Instance
 from mesos_actor.features.jobs.default_memory import MEMORY_SHARE, MemoryDefaults, MemoryQuestion, question_of
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import FrameworkId, TaskId, group_of

@@ -10,8 +10,6 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.values import Status
-from mesos_actor.protocol.task_state import Reason, TaskState
 
 MAX_CUT_OFFS = 10
 """The number of times in a row that the end of a pool's host may cut work off before that counts as reaching a time
@@ -23,13 +21,6 @@ FORGIVE_US = 8 * 3_600 * 1_000_000
 
 LostHosts: TypeAlias = tuple[AgentId, ...]
 """The different agents that were lost under one instance, oldest first."""
-
-
-def is_host_lost(status: Status) -> bool:
-    """Whether the status shows that the task's host was lost. If a host goes down and returns quickly, the only sign is
-    the unknown exit status of its tasks.
-    """
-    return status.state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN
 
 
 def without_host(lost: LostHosts, agent_id: AgentId) -> LostHosts:

@@ -12,9 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.ends import AttemptEnd as AttemptEnd
-from mesos_actor.features.jobs.ends import counts_as_loss as counts_as_loss
-from mesos_actor.features.jobs.ends import read_end
+from mesos_actor.features.jobs.ends import AttemptEnd, read_end
 from mesos_actor.features.jobs.lost_hosts import (
     FORGIVE_US,
     MAX_CUT_OFFS,

@@ -10,8 +10,8 @@ from itertools import chain, islice
 from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import SPREAD, Constraint, first_unmet
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd
 from mesos_actor.features.jobs.batch.queue_sizer import QueueSizer
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.features.jobs.placement import borrowing_refusal, fill, listed
 from mesos_actor.features.jobs.specs.dependencies import FINISHED, SAME_INDEX, Dependency
 from mesos_actor.features.jobs.specs.jobs import TaskSpec

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.records import Instance
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 
 

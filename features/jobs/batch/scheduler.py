@@ -11,7 +11,6 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.features.jobs.batch import mounts
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd
 from mesos_actor.features.jobs.batch.checkpoint_waits import describe_wait
 from mesos_actor.features.jobs.batch.engine import Engine, changed_spec, split_changes
 from mesos_actor.features.jobs.batch.group import BatchGroup
@@ -19,6 +18,7 @@ from mesos_actor.features.jobs.batch.identity import identity_of
 from mesos_actor.features.jobs.batch.order import UNSEEN
 from mesos_actor.features.jobs.batch.records import CHANGES
 from mesos_actor.features.jobs.batch.state import NewerAttempt
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.jobs.summary import is_over
 from mesos_actor.protocol import instructions

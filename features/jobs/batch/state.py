@@ -27,10 +27,8 @@ from msgspec.structs import replace
 from mesos_actor.features.jobs.batch.attempts import (
     REFUSED,
     REQUEUE_LABEL,
-    AttemptEnd,
     InstanceRecord,
     after_end,
-    counts_as_loss,
     end_of,
     end_of_gang,
     failure_text,
@@ -43,6 +41,7 @@ from mesos_actor.features.jobs.batch.order import FAILURE, OVER, STOPPED, BatchO
 from mesos_actor.features.jobs.batch.output_names import output_files, result_pattern
 from mesos_actor.features.jobs.batch.pending import PendingQueue
 from mesos_actor.features.jobs.batch.records import END, LEFTOVERS, Instance
+from mesos_actor.features.jobs.ends import AttemptEnd, counts_as_loss
 from mesos_actor.features.jobs.lost_hosts import without_host
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
 from mesos_actor.features.jobs.specs.sidecars import launches

@@ -10,9 +10,10 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd, end_of
+from mesos_actor.features.jobs.batch.attempts import end_of
 from mesos_actor.features.jobs.batch.engine import find_instance
 from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import TaskState

@@ -13,14 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import SPREAD, Operator
-from mesos_actor.features.jobs.service.instances import (
-    ServiceInstance,
-    ServiceInstances,
-    Successor,
-    Trial,
-    is_over,
-    is_ready,
-)
+from mesos_actor.features.jobs.ends import is_over
+from mesos_actor.features.jobs.service.instances import ServiceInstance, ServiceInstances, Successor, Trial, is_ready
 from mesos_actor.features.jobs.service.version import MAIN, Version
 from mesos_actor.features.jobs.specs.fields import MAX_SERVICE_INSTANCES
 from mesos_actor.features.jobs.specs.services import STOP_FIRST, ServiceSpec

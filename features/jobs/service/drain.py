@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from mesos_actor.features.jobs.service.instances import OwnCapacity, ServiceInstance, is_over, is_ready, move_task
+from mesos_actor.features.jobs.ends import is_over
+from mesos_actor.features.jobs.service.instances import OwnCapacity, ServiceInstance, is_ready, move_task
 from mesos_actor.features.jobs.service.state import Missing, ServiceState, part_of
 from mesos_actor.features.jobs.service.version import MAIN
 from mesos_actor.features.jobs.specs.services import ServiceSpec

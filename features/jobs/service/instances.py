@@ -16,12 +16,12 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from mesos_actor.features.jobs.batch.state import remember
+from mesos_actor.features.jobs.ends import AttemptEnd, is_own_end, read_end
 from mesos_actor.features.jobs.lost_hosts import (
     LostHosts,
     after_running,
     are_too_many,
     give_up_text,
-    is_host_lost,
     with_host,
     without_host,
 )
@@ -35,36 +35,17 @@ from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.messages.values import Status, Task
 from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.task_state import NEVER_RAN, Reason, TaskState, is_terminal
+from mesos_actor.protocol.task_state import NEVER_RAN, TaskState
 
 T = TypeVar("T")
 Kills = list[tuple[TaskId, AgentId]]
 
-GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
-"""The task states that are not terminal for Mesos, but after which the slot must be refilled."""
-OWN_FAULT = frozenset({TaskState.FAILED, TaskState.FINISHED, TaskState.ERROR})
-"""States that count as the instance's own failure, including FINISHED: a service's task must not exit."""
 MAX_FAILING_US = 10 * 60 * 1_000_000
 """How long an instance may keep failing before it gives up its capacity, at its next failure."""
 
 
-def is_own_fault(status: Status) -> bool:
-    """Whether the task has ended by itself, or was killed by its health check."""
-    return status.state in OWN_FAULT or status.is_killed_as_unhealthy
-
-
 def _has_run(end: Status) -> bool:
     return end.state not in (TaskState.DROPPED, TaskState.ERROR) and end.reason not in NEVER_RAN
-
-
-def is_refused(status: Status) -> bool:
-    """Whether a bound of the agent or the master has dropped the launch, and would drop the next one too."""
-    return status.state is TaskState.DROPPED and status.reason in (Reason.AGENT_FULL, Reason.TASK_UNAUTHORIZED)
-
-
-def is_over(status: Status) -> bool:
-    """Whether the task no longer occupies its slot."""
-    return is_terminal(status.state) or status.state in GONE_FOR_US
 
 
 class Successor(msgspec.Struct, array_like=True):
@@ -600,7 +581,7 @@ class ServiceInstances:
 
     def _on_returned(self, status: Status) -> None:
         """If a lost agent is back with this task, stop blaming the task's instance for the loss."""
-        if status.state in GONE_FOR_US:
+        if status.state in (TaskState.UNREACHABLE, TaskState.UNKNOWN):
             return
 
         instance = self.lost.pop(status.task_id, None)
@@ -641,7 +622,7 @@ class ServiceInstances:
             capacity.ports = tuple(sorted({*holder.ports, *version.spec.fixed_ports()}))
             capacity.ended_task = holder.task_id
 
-        is_failure = is_own_fault(status) and not (holder is instance and instance.ending)
+        is_failure = is_own_end(status) and not (holder is instance and instance.ending)
         was_stable = 0 < holder.running_since_us < now_us - self.backoff_max_us
         if not is_failure:
             capacity.failing_since_us = 0
@@ -656,14 +637,14 @@ class ServiceInstances:
         self._keep_capacity(instance, instance, status, now_us)
         instance.failures = 0
         instance.not_before_us = 0
-        if is_own_fault(status) and not instance.ending:
+        if is_own_end(status) and not instance.ending:
             instance.not_before_us = now_us + self.backoff(earlier_failures)
             instance.failures = earlier_failures + 1
             instance.failed_task = instance.task_id
-            if _has_run(status) and not is_host_lost(status):
+            if _has_run(status):
                 self.crashes.add(Crash(now_us, instance.task_id, instance.version))
                 self.changed["crashes"] = _encoder.encode(self.crashes)
-        elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volumes):
+        elif status.is_refused or (status.state is TaskState.DROPPED and self.spec.volumes):
             instance.not_before_us = (
                 now_us + self.backoff_us
             )  # with a volume, it has only the agent that has dropped it
@@ -682,8 +663,8 @@ class ServiceInstances:
 
     def _count_lost_host(self, instance: ServiceInstance, end: Status, now_us: int) -> None:
         instance.lost_hosts = after_running(instance.lost_hosts, _uptime_us(instance, now_us))
-        if not is_host_lost(end):
-            if is_own_fault(end) or instance.ending:
+        if read_end(end) is not AttemptEnd.HOST_LOST:
+            if is_own_end(end) or instance.ending:
                 instance.lost_hosts = ()
             return
         if instance.ending or end.killed_by == DRAIN:

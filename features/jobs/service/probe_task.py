@@ -13,7 +13,8 @@ from collections.abc import Callable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.service.instances import Kills, ServiceInstances, is_over, is_own_fault, is_refused
+from mesos_actor.features.jobs.ends import is_over, is_own_end
+from mesos_actor.features.jobs.service.instances import Kills, ServiceInstances
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.features.jobs.specs.services import ServiceSpec
 from mesos_actor.protocol.ids import AgentId, TaskId
@@ -127,7 +128,7 @@ class ProbeTask:
         self._is_outdated |= status.outdated
         if is_over(status):
             self._save(_Record(self._record.launches))
-        if is_own_fault(status) or is_refused(status):
+        if is_own_end(status) or status.is_refused:
             self.not_before_us = now_us + RETRY_US
             self.failure = f"{status.task_id}, in which the command runs, has ended: {status.message}"
 

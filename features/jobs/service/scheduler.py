@@ -15,6 +15,7 @@ import msgspec
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import with_constraints
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S
+from mesos_actor.features.jobs.ends import is_over
 from mesos_actor.features.jobs.placement import HostPorts
 from mesos_actor.features.jobs.service.assignment import PROBE, Assignment
 from mesos_actor.features.jobs.service.autoscaler import Autoscaler, Reading
@@ -23,7 +24,7 @@ from mesos_actor.features.jobs.service.desired import differences
 from mesos_actor.features.jobs.service.growth import GrowingInstances
 from mesos_actor.features.jobs.service.hosts import MatchingHosts
 from mesos_actor.features.jobs.service.image_pulls import POLL_US, PULL, ImagePulls
-from mesos_actor.features.jobs.service.instances import ServiceInstance, is_over
+from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.mounts import QUERY, ServiceMounts
 from mesos_actor.features.jobs.service.probe_task import ProbeTask
 from mesos_actor.features.jobs.service.refusals import RefusedVersions

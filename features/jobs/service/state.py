@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from mesos_actor.features.jobs.ends import AttemptEnd, is_over, is_own_end, read_end
 from mesos_actor.features.jobs.service.desired import FAILED, GOOD, DesiredService
 from mesos_actor.features.jobs.service.instances import (
     Kills,
@@ -25,10 +26,7 @@ from mesos_actor.features.jobs.service.instances import (
     Successor,
     Trial,
     holder_of,
-    is_over,
-    is_own_fault,
     is_ready,
-    is_refused,
 )
 from mesos_actor.features.jobs.service.refusals import PAUSE_US
 from mesos_actor.features.jobs.service.version import MAIN, Version
@@ -666,7 +664,7 @@ class ServiceState(DesiredService):
 
         if has_ended:
             self._apply_end(instance, holder, status, now_us, is_judged)
-            is_unwell = is_own_fault(status)
+            is_unwell = is_own_end(status)
         else:
             self._update_readiness(instance, holder, status, now_us)
             is_unwell = not holder.running_since_us and _is_to_blame(status)
@@ -765,10 +763,10 @@ class ServiceState(DesiredService):
         if status.state is TaskState.UNREACHABLE:
             instance.successor.away = successor
         self._persist(instance)
-        if is_refused(status):
+        if status.is_refused:
             self.trial.not_before_us = max(self.trial.not_before_us, now_us + self.backoff_us)
             self._persist_trial()
-        if not is_own_fault(status) and status.state is not TaskState.UNREACHABLE:
+        if not is_own_end(status) and read_end(status) is not AttemptEnd.HOST_LOST:
             return
 
         self.trial.not_before_us = now_us + self.backoff(self.trial.failures)
@@ -787,7 +785,7 @@ def part_of(task_id: TaskId) -> tuple[TaskId, str]:
 
 
 def _is_to_blame(status: Status) -> bool:
-    return status.healthy is False or is_own_fault(status)
+    return status.healthy is False or is_own_end(status)
 
 
 def _describe(status: Status) -> str:

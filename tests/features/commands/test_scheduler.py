@@ -13,7 +13,7 @@ from mesos_actor.features.commands.reads import OutputCursor
 from mesos_actor.features.commands.results import CommandResult, CommandState
 from mesos_actor.features.commands.runs import Chunk, CommandRun
 from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Kill, Signal
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.features.jobs.specs.task_shape import CarriedFile
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator

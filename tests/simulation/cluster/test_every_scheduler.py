@@ -215,7 +215,7 @@ TABLE: list[tuple[Callable[[Start], str], str, dict[Start, tuple[str, str]]]] = 
     (small_tasks_keep_the_host_busy, "runs", {}),
     (the_image_is_being_pulled, "tells", {}),
     (no_host_is_large_enough, "tells", {}),
-    (the_only_host_refuses_launches_for_a_while, "runs", {}),
+    (the_only_host_refuses_launches_for_a_while, "runs", {service: ("waits", "it tries again after `backoff`")}),
     (the_host_loses_power_for_3_s, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),
     (the_host_is_lost, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),
     (the_host_is_drained, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),

@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.jobs.batch import state
-from mesos_actor.features.jobs.batch.attempts import AttemptEnd, InstanceRecord, after_end
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord, after_end
 from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.ends import AttemptEnd
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator

@@ -69,13 +69,13 @@ TIMER = "checkpoints"
 BUSY_US = SECOND_US
 """The interval of checkpoint reports while a launch or a copy waits for the leader."""
 IDLE_US = 10 * SECOND_US
-"""The interval of checkpoint reports while nothing waits for the leader."""
+"""The interval of complete checkpoint reports. Those in between list only the parts that have changed."""
 FULL_DISK_US = 60 * SECOND_US
 """How long a disk must stay full before the checkpoints of ended jobs are deleted early, oldest first. Those of jobs
 with unfetched output files stay.
 """
 MAX_PARTS = 1_000
-"""The most checkpoint parts of one user on one agent, since each report lists all parts. Beyond that, those of the
+"""The most checkpoint parts of one user on one agent, since one message lists all parts. Beyond that, those of the
 user's ended jobs go early, unless a job has unfetched output files.
 """
 
@@ -118,6 +118,14 @@ class Checkpoints:
         #: The id of each copy that has arrived for a held launch -> its key.
         self._arrived: dict[str, str] = {}
         self._round = 0
+        #: key -> when its parts have last changed, if that was at or after `_since_us`
+        self._changed: dict[str, int] = {}
+        self._since_us = 0
+        #: Whether the leader knows the parts as they were at `_since_us`, and so needs only the changes.
+        self._is_heard = False
+        self._complete_us = 0
+        #: The keys whose records have scratch.
+        self._untidy: dict[str, None] = {}
         self._was_awaited = False
         self._deleting: set[VolumeDirectory] = set()
         self._slow: tuple[SlowContainer, ...] = ()
@@ -142,6 +150,7 @@ class Checkpoints:
     @on_event("recovered")
     def load(self, _ctx: Context, records: Mapping[str, Record]) -> None:
         self._records = {record.key: record for record in records.values() if isinstance(record, CheckpointRecord)}
+        self._untidy = {key: None for key, record in self._records.items() if record.scratch}
 
     def directories(self) -> Iterator[VolumeDirectory]:
         """Yield all directories that the agent has recorded, and so will delete in time."""
@@ -156,6 +165,13 @@ class Checkpoints:
         return self._records.get(key) or CheckpointRecord(key)
 
     def _store(self, ctx: Context, record: CheckpointRecord) -> None:
+        if record.parts != self._record_of(record.key).parts:
+            self._changed[record.key] = ctx.now_us
+        if record.scratch:
+            self._untidy[record.key] = None
+        else:
+            self._untidy.pop(record.key, None)
+
         if record.parts or record.scratch:
             self._records[record.key] = record
             ctx.persist(PREFIX + record.key, record)
@@ -326,6 +342,7 @@ class Checkpoints:
     @on_event("registered")
     def on_registered(self, ctx: Context, _message: object) -> None:
         self._round = 0
+        self._is_heard = False
         if self._records or self._held or self._was_awaited:
             self.tend(ctx)
 
@@ -335,6 +352,9 @@ class Checkpoints:
             return
         self._round = message.round
         self.evacuation = message.evacuation
+        self._is_heard = message.heard_us >= max(1, self._since_us)
+        if self._is_heard:
+            self._forget_changes_before(message.heard_us)
 
         named = {step.peer.move_id for step in message.copies}
         for move_id in [move_id for move_id in self._copies if move_id not in named]:
@@ -344,11 +364,12 @@ class Checkpoints:
         for launch in message.launches:
             self._take_launch_step(ctx, launch)
 
-        busy = self._busy_keys()
-        for part in message.superseded:
-            if part.key not in busy and part in self._record_of(part.key).parts:
-                self._add_scratch(ctx, part.key, part.version)
-        self._expire(ctx, set(message.released) - busy)
+        if message.is_review:
+            busy = self._busy_keys()
+            for part in message.superseded:
+                if part.key not in busy and part in self._record_of(part.key).parts:
+                    self._add_scratch(ctx, part.key, part.version)
+            self._expire(ctx, set(message.released) - busy)
         self.tend(ctx)
 
     def _take_copy_step(self, ctx: Context, step: CopyStep) -> None:
@@ -436,10 +457,12 @@ class Checkpoints:
         early = [part for part in early if part.writer.framework_id not in unfetched]
         for part in expired:
             self._add_scratch(ctx, part.key, part.version)
-        if early and not expired:
-            oldest = min(early, key=lambda part: part.released_us)
-            ctx.warn("checkpoint_removed_early", framework=oldest.writer.framework_id, task=oldest.writer.task_id)
-            self._add_scratch(ctx, oldest.key, oldest.version)
+        for part in () if expired else sorted(early, key=lambda part: part.released_us):
+            if needs_space or counts[part.writer.principal] > MAX_PARTS:
+                ctx.warn("checkpoint_removed_early", framework=part.writer.framework_id, task=part.writer.task_id)
+                self._add_scratch(ctx, part.key, part.version)
+                counts[part.writer.principal] -= 1
+                needs_space = False  # one may be enough
 
     @on_event("checkpoint_tended")
     def on_tended(self, ctx: Context, message: VolumeTended) -> None:
@@ -458,8 +481,8 @@ class Checkpoints:
         """Delete the scratch that nothing uses, and report to the leader."""
         awaited = {*self._merging, *(key for key, _ in self._held)}
         self._arrived = {move_id: key for move_id, key in self._arrived.items() if key in awaited}
-        for key, record in self._records.items():
-            for version in record.scratch if key not in self._merging else ():
+        for key in self._untidy:
+            for version in self._records[key].scratch if key not in self._merging else ():
                 directory = directory_of(key, version)
                 if not (version in self._copies or version in self._arrived or directory in self._deleting):
                     self._deleting.add(directory)
@@ -467,13 +490,31 @@ class Checkpoints:
 
         self._report_waits(ctx)
         if self._registration.connected:
-            parts = tuple(self._parts())
-            requests = tuple(held.request for held in self._held.values())
-            in_use = tuple(sorted(self._keys_in_use()))
-            report = CheckpointReport(ctx.now_us, self._round, parts, in_use, requests, (*self._transfers.values(),))
-            ctx.send(self._registration.master, report)
-        if self._records or self._held or self._copies:
-            ctx.set_timer(TIMER, BUSY_US if self._held or self._copies else IDLE_US)
+            self._report(ctx)
+        if self._held or self._copies:
+            ctx.set_timer(TIMER, BUSY_US)
+        elif self._records:
+            ctx.set_timer(TIMER, IDLE_US)
+
+    def _report(self, ctx: Context) -> None:
+        """Send the changes that the leader has not confirmed, so that a lost report does no harm; at times, all
+        parts.
+        """
+        requests = tuple(held.request for held in self._held.values())
+        in_use = tuple(sorted(self._keys_in_use()))
+        report = CheckpointReport(ctx.now_us, self._round, (), in_use, requests, (*self._transfers.values(),))
+        if self._is_heard and ctx.now_us < self._complete_us + IDLE_US:
+            parts = tuple(part for key in self._changed for part in self._record_of(key).parts)
+            report = replace(report, parts=parts, changed=tuple(self._changed), since_us=self._since_us)
+        else:
+            report = replace(report, parts=tuple(self._parts()))
+            self._complete_us = ctx.now_us
+            self._forget_changes_before(ctx.now_us)
+        ctx.send(self._registration.master, report)
+
+    def _forget_changes_before(self, time_us: int) -> None:
+        self._since_us = time_us
+        self._changed = {key: changed_us for key, changed_us in self._changed.items() if changed_us >= time_us}
 
     def _report_waits(self, ctx: Context) -> None:
         """Report the launches that wait for a checkpoint. `why` shows a copy like a download, and a gang's

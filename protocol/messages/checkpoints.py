@@ -78,7 +78,7 @@ class HeldLaunch(Value, frozen=True):
 
 
 class CheckpointReport(Message, frozen=True):
-    """An agent's report to the leader of all checkpoints that it holds, and of the launches that wait for one. Sent
+    """An agent's report to the leader of the checkpoints that it holds, and of the launches that wait for one. Sent
     after changes, at intervals, and for CheckpointSteps.
     """
 
@@ -90,6 +90,9 @@ class CheckpointReport(Message, frozen=True):
     """The keys whose LIVE directory a container has, or is about to get."""
     launches: Many[HeldLaunch] = ()
     transfers: Many[TransferReport] = ()
+    changed: Many[Id[str]] | None = None
+    """The keys whose parts have changed since `since_us`; `parts` has only theirs. None: `parts` is complete."""
+    since_us: int = 0
 
 
 class CopyStep(Value, frozen=True):
@@ -130,6 +133,10 @@ class CheckpointSteps(Message, frozen=True):
     """The keys that no job needs."""
     evacuation: Text | None = None
     """For a drained agent: empty when other hosts have all its parts, or else why they cannot. None: not yet."""
+    heard_us: int = 0
+    """The `sent_us` up to which the leader knows the agent's parts. With 0, it needs complete reports."""
+    is_review: bool = True
+    """Whether `superseded` and `released` are filled in, as after each complete report."""
 
 
 class MergeDirectories(Message, frozen=True):

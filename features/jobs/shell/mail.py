@@ -13,6 +13,7 @@ from mesos_actor.protocol.messages.jobs import SendNotice
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.task_state import state_of_outcome
+from mesos_actor.runtime.system.operator_programs import run_operator_program
 from mesos_actor.runtime.system.threads import Threads
 
 ACCEPTS: Mapping[type[Message], Sender] = {SendNotice: Sender.PORT}
@@ -29,10 +30,11 @@ def run_mail_program(program: str, subject: str, recipients: str, variables: Map
     """Run `PROGRAM -s SUBJECT RECIPIENTS` with an empty body. Raises OSError, SubprocessError."""
     # Nothing of the master's own environment is passed on but what finds programs and their settings.
     env = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ} | dict(variables)
-    # A mailer that goes on in the background must not keep our pipes open.
-    quiet = subprocess.DEVNULL
     command = [program, "-s", subject, recipients]
-    subprocess.run(command, env=env, stdin=quiet, stdout=quiet, stderr=quiet, timeout=TIMEOUT_S, check=True)
+    # Some mailers deliver in the background.
+    end = run_operator_program(command, timeout_s=TIMEOUT_S, env=env, may_leave_processes=True)
+    if end.failure:
+        raise subprocess.SubprocessError(f"{program}: {end.failure}")
 
 
 def _one_line(text: str) -> str:

@@ -6,13 +6,12 @@ The port makes a provider for each call, in a thread of its own. So a method may
 from __future__ import annotations
 
 import os
-import signal
-import subprocess
 import tempfile
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.runtime.system.operator_programs import run_operator_program
 
 MAX_OUTPUT_BYTES = 4 << 20
 """The most output that a provider's program may print."""
@@ -63,18 +62,18 @@ def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, s
     # What the program leaves in the background would keep a pipe open.
     with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
         try:
-            process = subprocess.Popen(
+            failure = run_operator_program(
                 argv,
-                stdin=subprocess.PIPE,
+                timeout_s=timeout_s,
+                env={**inherited, **variables},
+                stdin=stdin.encode(),
                 stdout=output,
                 stderr=errors,
-                env={**inherited, **variables},
-                start_new_session=True,
-            )
+                may_leave_processes=True,  # such as the agent that it was to start
+            ).failure
         except OSError as error:
             raise ProviderError(f"{argv[0]}: {error.strerror}") from None
 
-        failure = _wait_for(process, stdin, timeout_s)
         if failure:
             words = _read_end(errors.fileno()) or _read_end(output.fileno())
             raise ProviderError(f"{words} ({failure})" if words else failure)
@@ -84,17 +83,6 @@ def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, s
     if len(printed) > MAX_OUTPUT_BYTES:
         raise ProviderError(f"the provider printed more than {MAX_OUTPUT_BYTES >> 20} MiB")
     return printed.decode(errors="replace")
-
-
-def _wait_for(process: subprocess.Popen[bytes], stdin: str, timeout_s: float) -> str:
-    """Return how the process has failed; empty if it has not."""
-    with process:
-        try:
-            process.communicate(stdin.encode(), timeout_s)
-        except subprocess.TimeoutExpired:
-            os.killpg(process.pid, signal.SIGKILL)
-            return f"killed after {timeout_s:.0f} s"
-    return f"exit status {process.returncode}" if process.returncode else ""
 
 
 def _read_end(descriptor: int) -> str:

@@ -17,6 +17,7 @@ from mesos_actor.protocol.messages.jobs import MailSent, SendMail
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.runtime.system.operator_programs import run_operator_program
 
 ACCEPTS: Mapping[type[Message], Sender] = {SendMail: Sender.PORT}
 """The messages that the port takes, and who may send them."""
@@ -43,11 +44,11 @@ class MailPort(BasePort):
         lines = b"\n".join(message.changes)
         timeout_s = JOB_TIMEOUT_S * (len(message.changes) + 1)
         try:
-            ended = subprocess.run(command, input=lines, capture_output=True, timeout=timeout_s, check=False)
-            problem = ended.stderr.decode(errors="replace").strip()
-            if ended.returncode and not problem:
-                problem = f"the delivery has ended with status {ended.returncode}"
-        except (OSError, subprocess.TimeoutExpired) as error:
+            end = run_operator_program(command, timeout_s=timeout_s, stdin=lines, stdout=subprocess.PIPE)
+            problem = end.tail.decode(errors="replace").strip()
+            if end.failure and not problem:
+                problem = f"the delivery has failed: {end.failure}"
+        except OSError as error:
             problem = str(error)
 
         with contextlib.suppress(RuntimeError):  # the process is ending, and its loop is closed

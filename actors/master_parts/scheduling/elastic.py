@@ -24,7 +24,7 @@ from operator import add, sub
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import InnerNode, Node, QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import QuotaAccount
 from mesos_actor.actors.master_parts.scheduling.queue.role_tree import RoleTree
-from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import TrialQuotas
+from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import count_reclaimable, without_surpluses
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
@@ -114,7 +114,18 @@ def count_elastic_work(state: SchedulingState) -> None:
     if book is not None:
         _deduct_unusable(state, surpluses)
         state.surpluses = surpluses
-        count_reclaimable(state)
+        book.surpluses = _by_account(surpluses)
+        if surpluses or any(meter.reclaimable for meter in book.root.meters):
+            count_reclaimable(book.root, without_surpluses(book, state.kinds.zero).copy_of(book.root))
+
+
+def _by_account(surpluses: dict[QueueEntry, Vector]) -> dict[QuotaAccount, Vector]:
+    sums: dict[QuotaAccount, Vector] = {}
+    for job, surplus in surpluses.items():
+        assert job.account is not None
+        amounts = tuple(max(0, amount) for amount in surplus)
+        sums[job.account] = tuple(map(add, sums[job.account], amounts)) if job.account in sums else amounts
+    return sums
 
 
 def _deduct_unusable(state: SchedulingState, surpluses: dict[QueueEntry, Vector]) -> None:
@@ -132,29 +143,3 @@ def _deduct_unusable(state: SchedulingState, surpluses: dict[QueueEntry, Vector]
             if host.active:
                 unusable -= unusable.unreserved()
             surpluses[job] = tuple(map(sub, surpluses[job], state.kinds.vector(unusable)))
-
-
-def count_reclaimable(state: SchedulingState, plan: TrialQuotas | None = None) -> None:
-    """Note what elastic work would free for guarantees: in the real accounts, or else in those of a plan.
-
-    Work within its own role's guarantee frees nothing for others. Only the meters know how guarantees add up, so
-    the surpluses are taken off copies of them.
-    """
-
-    def counted(account: QuotaAccount) -> QuotaAccount:
-        return account if plan is None else plan.copy_of(account)
-
-    if state.book is None:
-        return
-    root = counted(state.book.root)
-    if not state.surpluses and not any(meter.reclaimable for meter in root.meters):
-        return
-
-    trial = TrialQuotas(state.kinds.zero)
-    for job, surplus in state.surpluses.items():
-        assert job.account is not None
-        trial.copy_of(counted(job.account)).charge(tuple(max(0, amount) for amount in surplus), -1)
-
-    for meter, without_surplus in zip(root.meters, trial.copy_of(root).meters, strict=True):
-        reclaimable = meter.load - without_surplus.load
-        meter.add_reclaimable(reclaimable - meter.reclaimable)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import permutations
 from typing import Any
 
 import pytest
 
+from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.testing import SimCluster, cluster, workload
 from tests.simulation.checks.elastic_scene import Scene
+from tests.simulation.judge.scenes import batch, hosts
 
 pytestmark = pytest.mark.slow
 
@@ -17,10 +20,10 @@ def set_limit(sim: SimCluster, **limit: Any) -> None:
     sim.run(2)
 
 
-def spread_sweep(hosts: int, **keys: Any) -> Scene:
-    scene = Scene(*[4] * hosts)
+def spread_sweep(count: int, **keys: Any) -> Scene:
+    scene = Scene(*[4] * count)
     scene.job("sweep", 99, by="ann", role="lab", constraints=["hostname:UNIQUE"], **keys)
-    assert scene.running(5) == {"sweep": hosts}
+    assert scene.running(5) == {"sweep": count}
     return scene
 
 
@@ -82,3 +85,24 @@ def test_nothing_ends_for_a_task_that_exceeds_the_limit_or_every_host(cpus: int)
 
     assert scene.running(30) == {"sweep": 5}
     assert scene.launches["sweep"] == 5
+
+
+def beside_an_idle_guarantee() -> SimCluster:
+    """Two hosts of two cpus. After 15 s, half of them is guaranteed to `lab`, and the other half to an idle role."""
+    sim = hosts("cpus:2", "cpus:2")
+    sim.play(workload.SetQuota(15 * SECOND_US, role, guarantee_cpus=2) for role in ("lab", "idle"))
+    return sim
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+def test_a_plan_counts_borrowed_guarantees_alike_in_any_order_of_its_victims(order: tuple[int, ...]) -> None:
+    """The tasks on the first host leave too little of the guarantee, so no preemption on the second is of any use."""
+    sim = beside_an_idle_guarantee()
+    on = [{"role": "lab", "constraints": [f"hostname==agent{number}"]} for number in (0, 1)]
+    sim.play([batch(1, "firm", 1_000, priority=1, **on[0]), batch(1, "small", 1_000, cpus=0.1, priority=1, **on[0])])
+    victims = [{"cpus": 0.1}, {"cpus": 0.3}, {"cpus": 1, "preemptible": True}]
+    sim.play(batch(3 + 2 * at, f"low{kind}", 1_000, **victims[kind], **on[1]) for at, kind in enumerate(order))
+    sim.play([batch(20, "urgent", 1_000, priority=1, **on[1])])
+    sim.run(100)
+
+    assert [process.works_at(sim.now_s) for process in sim.ledger()] == [True] * 5

@@ -32,7 +32,6 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from mesos_actor.actors.master_parts.scheduling.elastic import count_reclaimable
 from mesos_actor.actors.master_parts.scheduling.facts import Cost
 from mesos_actor.actors.master_parts.scheduling.fit import fit
 from mesos_actor.actors.master_parts.scheduling.free_capacity import Load
@@ -43,6 +42,7 @@ from mesos_actor.actors.master_parts.scheduling.preemption.candidates import (
 )
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
 from mesos_actor.actors.master_parts.scheduling.queue.quota_book import Meter, QuotaAccount
+from mesos_actor.actors.master_parts.scheduling.queue.trial_quotas import LendingQuotas
 from mesos_actor.actors.master_parts.scheduling.request import Need, Peers, ResourceRequest
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector, contains
@@ -88,6 +88,9 @@ class VictimPlanner:
         self._state = snapshot.state
         self._now_us = snapshot.now_us
         self._quotas = snapshot.trial_quotas()
+        book = self._state.book
+        if book is not None and (self._state.surpluses or job.borrows_guarantees):
+            self._quotas = LendingQuotas(self._state.kinds.zero, book, self._state.surpluses)
         self._offered = offered
         self._job = job
         self._promised: Counter[Meter] = Counter()
@@ -170,8 +173,6 @@ class VictimPlanner:
             unreserved = due.unreserved()
             self._charge(self._job, tuple(map(neg, self._state.kinds.vector(unreserved))))
             self._quotas.charge_reserved(self._job, self._state.kinds.vector(due - unreserved), -1)
-            # Without that capacity, more of the role's elastic work may lie within the role's own guarantee.
-            count_reclaimable(self._state, self._quotas)
 
         for job, vector in underway:
             self._charge(job, vector, is_promise=min(vector) >= 0)

@@ -286,6 +286,8 @@ class QuotaBook:
         self.guaranteed = [account for account in self.accounts.values() if account.guaranteed]
         self.is_holding_back = False
         """Whether an offer was cut or withheld since all agents were last visited."""
+        self.surpluses: dict[QuotaAccount, Vector] = {}
+        """What the elastic work of each account would give back for guarantees, as of the last count."""
         self._idle: dict[str, Charges] = {}
         self._user_limits = {role: quota.user_limits for role, quota in quotas.items() if quota.user_limits}
         #: Both by role and principal, and made at their first use.

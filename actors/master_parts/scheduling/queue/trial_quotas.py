@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from functools import cached_property
+from operator import add
+
 from mesos_actor.actors.master_parts.scheduling.queue.nodes import QueueEntry
-from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITED, QuotaAccount, UserAccount
+from mesos_actor.actors.master_parts.scheduling.queue.quota_book import UNLIMITED, QuotaAccount, QuotaBook, UserAccount
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
 
@@ -59,3 +63,60 @@ class TrialQuotas:
         if account is None:
             return [UNLIMITED] * len(self._zero)
         return account.free_capacity(self._zero, borrows=job.borrows_guarantees)
+
+
+class LendingQuotas(TrialQuotas):
+    """Trial quotas for a plan that ends tasks while elastic work may borrow idle guarantees.
+
+    How much of an elastic task is borrowed depends on what else its role runs: it is less once another task has ended.
+    So the borrowed amount is counted anew after each charge, as it will be when the offers are made, and does not
+    depend on the order in which the plan tries its victims.
+    """
+
+    def __init__(self, zero: Vector, book: QuotaBook, surpluses: Mapping[QueueEntry, Vector]) -> None:
+        super().__init__(zero)
+        self._book = book
+        self._first_surpluses = surpluses
+        self._surpluses: dict[QueueEntry, Vector] = {}
+        """What the plan leaves the jobs that it has charged beyond their minimum; negative below the minimum."""
+
+    @cached_property
+    def _firm(self) -> TrialQuotas:
+        return without_surpluses(self._book, self._zero)
+
+    def charge(self, job: QueueEntry, vector: Vector, sign: int = 1) -> None:
+        assert job.account is not None
+        change = tuple(sign * amount for amount in vector)
+        self.copy_of(job.account).charge(change)
+        self._firm.copy_of(job.account).charge(self._firm_part(job, change))
+        count_reclaimable(self.copy_of(self._book.root), self._firm.copy_of(self._book.root))
+
+    def _firm_part(self, job: QueueEntry, change: Vector) -> Vector:
+        """Apply a change to the job's surplus, and return the part of the change that is no elastic work."""
+        if not (job.borrows_guarantees or job in self._first_surpluses):
+            return change
+
+        first = self._first_surpluses.get(job, self._zero)
+        before = self._surpluses.get(job, first)
+        after = self._surpluses[job] = tuple(map(add, before, change))
+        if not job.borrows_guarantees:  # its further tasks would not yield
+            before = tuple(map(min, before, first))
+            after = tuple(map(min, after, first))
+        return tuple(amount - max(0, new) + max(0, old) for amount, old, new in zip(change, before, after, strict=True))
+
+
+def without_surpluses(book: QuotaBook, zero: Vector) -> TrialQuotas:
+    """Return the accounts as they would be if elastic work had given back all that it would for guarantees."""
+    firm = TrialQuotas(zero)
+    for account, surplus in book.surpluses.items():
+        firm.copy_of(account).charge(surplus, -1)
+    return firm
+
+
+def count_reclaimable(root: QuotaAccount, firm_root: QuotaAccount) -> None:
+    """Note in the cluster's account what elastic work would free for guarantees, given that account without such work.
+
+    Work within its own role's guarantee frees nothing for others, and only the meters know how guarantees add up.
+    """
+    for meter, firm in zip(root.meters, firm_root.meters, strict=True):
+        meter.add_reclaimable(meter.load - firm.load - meter.reclaimable)

@@ -88,6 +88,13 @@ class InstanceIdentities:
         if index in self._identities:
             self._store(replace(self._identities[index], is_settled=True))
 
+    def note_invalid_launch(self, index: int) -> None:
+        """Give up the address of an instance that the leader will not launch, as for a missing secret, unless a member
+        has run. Nobody knows the address yet, and its ports would be kept from other jobs for good."""
+        if index in self._identities and not any(identity.is_settled for identity in self._identities.values()):
+            del self._identities[index]
+            self._persist(f"{_KEY}{index}", None)
+
     def _identity_on(self, agent_id: AgentId, index: int) -> Identity:
         """Return the instance's identity on this agent. On another host, the instance only prefers the ports that it
         has had.

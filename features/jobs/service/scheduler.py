@@ -445,6 +445,8 @@ class Service(BuiltInFramework):
         instance = self.state.by_task.get(status.task_id)
         if instance is not None and instance.task_id == status.task_id:
             self.refused_versions.note(instance.version, status, instance.failures, self._now_us())
+            if status.state is TaskState.ERROR:
+                self.volumes.identities.note_invalid_launch(instance.index)
         elif instance is not None:
             self.refused_versions.note(self.state.version, status, self.state.trial.failures, self._now_us())
 

@@ -66,6 +66,7 @@ def check_batches(facts: Facts) -> Iterator[Breach]:
             yield from _check_max_running(facts, job, group)
             if group.gang:
                 yield from _check_gang(facts, job, group)
+                yield from _check_late_ranks(facts, job, group)
 
 
 # -- one instance -----------------------------------------------------------------------------------------------------
@@ -176,11 +177,16 @@ def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:
     return "gpus" in attempt.amounts and any(attempt.start_s <= time_s <= attempt.end_s for time_s in losses_s)
 
 
+def _has_lost_its_status(attempt: Process) -> bool:
+    """Whether the host cannot tell how the attempt has ended, which uses no retry, by docs/operate/recovery.md."""
+    return attempt.ended_by is EndedBy.ITSELF and attempt.exit_status is None
+
+
 def _check_restarts(facts: Facts, instance: Instance, group: TaskSection, attempts: list[Process]) -> Iterator[Breach]:
     undisturbed = (attempt for attempt in attempts[:-1] if attempt.ordered_s == NEVER)
     heard = [attempt for attempt in undisturbed if not facts.may_be_given_up(attempt, NEVER)]
     own = [attempt for attempt in heard if facts.has_failed(attempt) and attempt.ended_by is not EndedBy.AGENT]
-    own = [attempt for attempt in own if not _has_met_lost_gpu(facts, attempt)]
+    own = [attempt for attempt in own if not (_has_met_lost_gpu(facts, attempt) or _has_lost_its_status(attempt))]
     requeued = [attempt for attempt in own if attempt.exit_status == REQUEUE_STATUS]
     failures = len(own) - min(len(requeued), group.requeues)
     is_drained = any(
@@ -389,5 +395,27 @@ def _check_gang(facts: Facts, job: JobTrace, group: TaskSection) -> Iterator[Bre
         peer = next((other for other in peers if abs(other.start_s - process.start_s) < IN_FLIGHT_S), None)
         if peer is not None:
             text = f"rank {peer.index} of {job.name} runs on, although rank {process.index} has ended without success"
+            yield Breach(Promise.GANGS_HOLD, due_s, text)
+            return
+
+
+def _check_late_ranks(facts: Facts, job: JobTrace, group: TaskSection) -> Iterator[Breach]:
+    """A rank that was still starting when another one failed, as in a pull or an init step, is stopped too."""
+    if facts.record.restores:
+        return  # a backup counts the attempts from an earlier number
+
+    processes = facts.of_group(job, group)
+    first_failures: dict[int, Process] = {}
+    for process in sorted(processes, key=lambda process: process.end_s):
+        if process.end_s < NEVER and not process.has_succeeded and not facts.may_be_given_up(process, NEVER):
+            first_failures.setdefault(attempt_of(group, process.task_id), process)
+
+    for process in processes:
+        failed = first_failures.get(attempt_of(group, process.task_id))
+        if failed is None or process.start_s < min(failed.start_s + IN_FLIGHT_S, failed.end_s):
+            continue
+        due_s = facts.calm.on(failed.host, process.host).deadline_s(max(failed.end_s, process.start_s), IN_FLIGHT_S)
+        if due_s < facts.record.end_s and process.works_at(due_s) and not facts.is_written_off(process, due_s):
+            text = f"rank {process.index} of {job.name} was still starting when rank {failed.index} failed, and runs on"
             yield Breach(Promise.GANGS_HOLD, due_s, text)
             return

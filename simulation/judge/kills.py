@@ -7,6 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.capacity import LEAVING_S, ResourceRequest, Vacancies
+from mesos_actor.simulation.judge.checkpoints import attempt_of
 from mesos_actor.simulation.judge.demand import possible_requests
 from mesos_actor.simulation.judge.facts import (
     CLOCK_TOLERANCE,
@@ -138,7 +139,8 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
     warning_s = seconds(shape.warn_before) if isinstance(shape, TaskSection) else NEVER  # a service moves at once
     later = [other for other in facts.attempts[facts.instance_of[process]] if other.start_s > process.start_s]
     is_replaced = any(other.start_s < process.end_s or other.launched_s < time_s for other in later)
-    for cordon in facts.cordons(host.name, process.start_s, time_s):
+    # A launch and its kill may both be held up on their way, and arrive when the drain is over.
+    for cordon in facts.cordons(host.name, min(process.start_s, process.ordered_s), time_s):
         is_due = cordon.deadline_s < NEVER and (cordon.deadline_s - warning_s <= time_s or facts.has_wrong_clock())
         if is_due and (cause := _cause_in_drain(facts, process, later)):
             return cause
@@ -162,7 +164,7 @@ def _cause_on_host(facts: Facts, process: Process) -> Exemption | None:
 
     if is_replaced and facts.may_be_given_up(process, time_s):
         return Exemption.REPLACED
-    if process.ended_by is EndedBy.SCHEDULER and _may_have_spoilt_replacement(facts, process):
+    if process.ended_by is EndedBy.SCHEDULER and _is_replaced_by_launch(facts, process):
         return Exemption.REPLACED
     if process.ended_by is EndedBy.SCHEDULER and _yields_to_returned_instance(facts, process):
         return Exemption.INSTANCE_HAS_RETURNED
@@ -182,18 +184,21 @@ def _cause_in_drain(facts: Facts, process: Process, later: list[Process]) -> Exe
     return Exemption.NOT_READY_YET if is_new or (may_be_unready and not was_serving(facts, process)) else None
 
 
-def _may_have_spoilt_replacement(facts: Facts, process: Process) -> bool:
-    """Whether a launch failed by another host's fault while the process was given up. The ledger has no line for that
-    launch.
+def _is_replaced_by_launch(facts: Facts, process: Process) -> bool:
+    """Whether a later attempt was launched while the process was given up. If that attempt has ended before its
+    command started, the ledger has no line for it.
     """
-    if not facts.instance_of[process].group:
+    group = facts.shape_of(process)
+    if not isinstance(group, TaskSection):
         return False  # a service takes its instance back
 
-    for trouble in facts.record.troubles:
-        time_s = trouble.start_s
-        is_spoilt_launch = trouble.kind is TroubleKind.LAUNCH and trouble.end_s == time_s
-        is_meanwhile = trouble.host != process.host and process.start_s < time_s <= process.signalled_s
-        if is_spoilt_launch and is_meanwhile and facts.may_be_given_up(process, time_s):
+    prefix = f"{group.name}.{process.index}."
+    for launch in facts.record.launches:
+        number = launch.task_id.removeprefix(prefix)
+        if launch.job_id != process.job_id or not (launch.task_id.startswith(prefix) and number.isdecimal()):
+            continue
+        is_later = int(number) > attempt_of(group, process.task_id) and launch.time_s <= process.signalled_s
+        if is_later and facts.may_be_given_up(process, launch.time_s):
             return True
     return False
 

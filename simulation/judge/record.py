@@ -300,6 +300,14 @@ class CheckpointSite(msgspec.Struct, frozen=True):
     time_s: float
 
 
+class Launch(msgspec.Struct, frozen=True):
+    """The record of a task that a leader has sent to a host. Its command may never have started."""
+
+    job_id: str
+    task_id: str
+    time_s: float
+
+
 class QuotaRequest(Request, kw_only=True, eq=False):
     """The record of an operator's request `quota set`."""
 
@@ -464,6 +472,7 @@ class Record(msgspec.Struct, kw_only=True):
     cordons: list[Cordon] = []
     moves: list[MoveRequest] = []
     volume_copies: list[VolumeCopy] = []
+    launches: list[Launch] = []
     checkpoint_sites: list[CheckpointSite] = []
     quotas: list[QuotaRequest] = []
     time_limits: list[TimeLimitRequest] = []

@@ -22,6 +22,7 @@ def check_schedules(facts: Facts) -> Iterator[Breach]:
     for cron in facts.record.cron_jobs:
         runs = [job for job in facts.record.jobs if job.cron_id == cron.job_id]
         yield from _check_overlap(facts, cron, runs)
+        yield from _check_skips(facts, cron, runs)
         yield from _check_times(facts, cron, runs)
 
 
@@ -35,6 +36,22 @@ def _check_overlap(facts: Facts, cron: CronJob, runs: list[JobTrace]) -> Iterato
         if is_active and facts.calm.on().holds(later.submitted_s, noticed_s):
             text = f"{cron.name} has submitted its run for {later.scheduled} while an earlier run was active"
             yield Breach(Promise.SCHEDULES_ARE_KEPT, later.submitted_s, text)
+            return
+
+
+def _check_skips(facts: Facts, cron: CronJob, runs: list[JobTrace]) -> Iterator[Breach]:
+    """Under `skip`, the tasks of two runs never work at once. No change of leader excuses that."""
+    if cron.overlaps != {"skip"}:
+        return
+
+    for earlier, later in combinations((run for run in runs if facts.of_job[run] and not run.is_rerun), 2):
+        start_s = facts.of_job[later][0].start_s
+        if earlier.requested_s("cancel", "remove") <= start_s:
+            continue  # the kills may still be on their way
+        working = (process for process in facts.of_job[earlier] if process.works_at(start_s))
+        if any(process.ordered_s > start_s and not facts.may_be_given_up(process, start_s) for process in working):
+            text = f"the run of {cron.name} for {later.scheduled} has started while that for {earlier.scheduled} ran"
+            yield Breach(Promise.SCHEDULES_ARE_KEPT, start_s, text)
             return
 
 

@@ -1,5 +1,5 @@
 """Checks the promises about services: never two instances under `at_most_one`, no surplus instance, and restarts back
-off. waiting.py checks that an instance comes back.
+off only while an instance keeps failing. waiting.py checks that an instance comes back.
 """
 
 from __future__ import annotations
@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import combinations, pairwise
 
-from mesos_actor.simulation.judge.facts import PATIENCE_S, Facts, Instance
+from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, Facts, Instance
 from mesos_actor.simulation.judge.files import seconds
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process
@@ -24,6 +24,7 @@ def check_services(facts: Facts) -> Iterator[Breach]:
         if not instance.group:
             yield from _check_at_most_one(facts, instance, attempts)
             yield from _check_backoff(facts, instance, attempts)
+            yield from _check_backoff_reset(facts, instance, attempts)
 
     for job, _ in facts.services:
         yield from _check_count(facts, job)
@@ -57,6 +58,41 @@ def _check_backoff(facts: Facts, instance: Instance, attempts: list[Process]) ->
             text = f"{instance} has failed {failures} times in a row, and was restarted without its back-off"
             yield Breach(Promise.RESTARTS_ARE_BOUNDED, later.start_s, text)
             return
+
+
+def _check_backoff_reset(facts: Facts, instance: Instance, attempts: list[Process]) -> Iterator[Breach]:
+    """An instance that has run for longer than `backoff_max` gets the first back-off again."""
+    files = facts.service_files(instance.job, 0, NEVER)
+    if not all(file.is_foreseeable and not (file.container or file.uses_volumes) for file in files):
+        return  # a start takes a time of its own
+
+    stable_s = max(seconds(file.backoff_max) for file in files) / CLOCK_TOLERANCE + IN_FLIGHT_S
+    first_s = max(seconds(file.backoff) for file in files) / CLOCK_TOLERANCE + IN_FLIGHT_S
+    for earlier, later in pairwise(attempts[1:]):
+        waited_s = later.start_s - earlier.end_s
+        is_stable = earlier.ended_by in (EndedBy.ITSELF, EndedBy.CRASH) and earlier.end_s - earlier.start_s > stable_s
+        if is_stable and first_s < waited_s < stable_s and _has_only_backoff_delayed(facts, earlier, later):
+            text = f"{instance} had run for longer than its backoff_max, and still waited {waited_s:.0f} s to restart"
+            yield Breach(Promise.SERVICES_STAY_UP, later.start_s, text)
+            return
+
+
+def _has_only_backoff_delayed(facts: Facts, earlier: Process, later: Process) -> bool:
+    """Whether the instance came back in its own capacity, and nothing else can have kept it from there."""
+    job = facts.instance_of[earlier].job
+    host = earlier.host
+    from_s = earlier.end_s
+    to_s = later.start_s
+    requests = (*job.versions[1:], *job.requests)
+    if later.host != host or facts.record.quotas or any(request.done_s >= earlier.start_s for request in requests):
+        return False
+    if facts.is_elastic(earlier, from_s) or facts.cordons(host, from_s, to_s) or facts.may_be_sick(host, from_s, to_s):
+        return False
+    if not facts.is_calm(earlier.start_s, to_s) or facts.has_spoilt_launches(0, to_s):
+        return False
+
+    holders = (*facts.on_host[host], *facts.record.held_capacities)
+    return not any(from_s < other.end_s <= to_s for other in holders)
 
 
 def _check_count(facts: Facts, job: JobTrace) -> Iterator[Breach]:

@@ -23,7 +23,16 @@ from mesos_actor.runtime.clients.removal_text import removal_error
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.judge.files import names_service
-from mesos_actor.simulation.judge.record import NEVER, CheckpointSite, EndedBy, FileLoss, ImageWait, Process, Span
+from mesos_actor.simulation.judge.record import (
+    NEVER,
+    CheckpointSite,
+    EndedBy,
+    FileLoss,
+    ImageWait,
+    Launch,
+    Process,
+    Span,
+)
 from mesos_actor.simulation.recorder.readiness import Readiness
 from mesos_actor.simulation.world.containers import FakeContainer
 from mesos_actor.simulation.world.pulls import FakeWait
@@ -84,6 +93,14 @@ class Ledger:
 
         self._checkpoint_sites: list[CheckpointSite] = []
         sim.world.listen(RunTasks, self._note_checkpoint_sites)
+
+        self.launches: list[Launch] = []
+        sim.world.listen(RunTasks, self._note_launches)
+
+    def _note_launches(self, sender: str, message: Message) -> None:
+        assert isinstance(message, RunTasks)
+        if self._sim.is_master(sender):
+            self.launches += (Launch(message.framework_id, task.task_id, self._sim.now_s) for task in message.tasks)
 
     def _with_hosts(self, sender: str, message: RunTasks, tasks: list[Task]) -> Iterator[tuple[Task, SimAgent]]:
         """Yield these tasks of a leader's message, each with its host. A listener is not told where a message goes."""

@@ -76,6 +76,7 @@ class Recorder:
             end_s=sim.now_s,
             processes=processes,
             held_capacities=self.ledger.read_held_capacities(processes),
+            launches=list(self.ledger.launches),
             checkpoint_sites=self.ledger.read_checkpoint_sites(),
             image_waits=self.ledger.read_image_waits(),
             hosts=[self._host_of(agent) for agent in sim.agents],

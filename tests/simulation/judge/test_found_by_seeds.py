@@ -463,3 +463,66 @@ def test_nothing_is_preempted_for_an_instance_that_may_not_create_its_volume(ins
     sim.run(60)
     assert sum(process.end_s == NEVER for process in runs_of(sim, "store")) == 2
     assert sim.breaches() == []
+
+
+def test_a_store_whose_launch_is_refused_keeps_no_port() -> None:
+    sim = hosts("cpus:4;disk:1024")
+    port = {"ports": {"http": 1_050}}
+    store = service(1, "db", role="lab", volume={"name": "data", "size": 64}, secret_env={"TOKEN": "token"}, **port)
+    sim.play([store, batch(20, "sweep", 5, instances=2, **port), workload.SetSecret(60 * SECOND_US, "lab", "token")])
+    sim.run(150)
+
+    assert [process.has_succeeded and process.end_s < 35 for process in runs_of(sim, "t.")] == [True, True]
+    assert [(process.ports, process.works_at(sim.now_s)) for process in runs_of(sim, "db")] == [((1_050,), True)]
+
+
+def test_a_task_whose_exit_status_is_lost_uses_no_retry() -> None:
+    sim = hosts("cpus:1")
+    sim.faults.launch("agent0", nth=0, fate="unknown_exit")
+    sim.play([batch(1, "once", 1)])
+    sim.run(60)
+
+    assert [process.exit_status for process in sim.ledger()] == [None, 0]
+    assert sim.breaches() == []
+
+    record = sim.read_record()
+    record.processes[0].exit_status = 1
+    assert [breach.promise for breach in judge(record)] == [Promise.RESTARTS_ARE_BOUNDED]
+
+
+def test_a_replacement_counts_from_its_launch_although_its_command_never_starts() -> None:
+    sim = hosts("cpus:2")
+    sim.play([batch(1, "train", 300, init=[{"name": "first", "cpus": 0.1, "mem": 8, "command": command(10)}])])
+    sim.run(15)
+    sim.add_agent("cpus:2;mem:1024")
+    sim.faults.isolate("agent0", at_s=20, for_s=60)
+    sim.until(lambda: any(process.host == "agent1" for process in sim.ledger()), within_s=60)
+    sim.play([workload.RebootHost(0, 1, 200 * SECOND_US)])
+    sim.run(100)
+
+    assert [(process.host, process.ended_by) for process in runs_of(sim, "t.")] == [
+        ("agent0", EndedBy.SCHEDULER),
+        ("agent0", EndedBy.NOBODY),
+    ]
+    assert sim.breaches() == []
+
+    record = sim.read_record()
+    record.launches = [launch for launch in record.launches if launch.task_id == "t.0"]
+    assert [breach.promise for breach in judge(record)] == [Promise.KILLS_HAVE_CAUSES]
+
+
+def test_a_launch_and_its_kill_may_arrive_after_the_drain() -> None:
+    sim = hosts("cpus:1")
+    drain = workload.DrainAgent(13 * SECOND_US, 0, lasts_us=SECOND_US, deadline_ms=3_000, force=True)
+    sim.play([service(11, "web"), drain])
+    sim.faults.stall("master", "agent0", at_s=10.5, for_s=6)
+    sim.run(100)
+
+    first, second = runs_of(sim, "web")
+    assert first.ordered_s < 14 < first.start_s
+    assert second.works_at(sim.now_s)
+    assert sim.breaches() == []
+
+    record = sim.read_record()
+    record.cordons = []
+    assert [breach.promise for breach in judge(record)] == [Promise.KILLS_HAVE_CAUSES]

@@ -987,6 +987,33 @@ OF_CHECKPOINTS = (
     ),
 )
 
+OF_RESTARTS = (
+    Bug(
+        "back-off-never-starts-anew",
+        "jobs",
+        "An instance that once was in a crash loop waits for the longest back-off after each crash, even days later.",
+        "features.jobs.service.instances",
+        old="if not instance.failures or _uptime_us(instance, now_us) > self.backoff_max_us:",
+        new="if not instance.failures:",
+    ),
+    Bug(
+        "starting-rank-is-not-stopped",
+        "jobs",
+        "A rank that still pulls its image when another one fails runs on alone, and its gang is not retried.",
+        "actors.framework_parts.tracked_tasks",
+        old="            if not self._link.is_stopping():\n                self._kill(task_id)\n",
+        new="            if task_id not in gang.starting:\n                self._kill(task_id)\n",
+    ),
+    Bug(
+        "cron-forgets-active-runs",
+        "jobs",
+        "After a change of leader, a cron job under `skip` starts a run beside the one that is still active.",
+        "features.jobs.cron",
+        old="key=lambda run: run.number)}",
+        new="key=lambda run: run.number) if run.outcome or run.manual}",
+    ),
+)
+
 PLANTABLE = BUGS | {
     bug.name: bug
     for bug in (
@@ -1000,5 +1027,6 @@ PLANTABLE = BUGS | {
         *OF_EXECUTORS,
         *OF_STORES,
         *OF_CHECKPOINTS,
+        *OF_RESTARTS,
     )
 }

@@ -330,6 +330,34 @@ def registry_restarts_during_a_pull() -> SimCluster:
     return sim
 
 
+@shows("starting-rank-is-not-stopped")
+def rank_fails_while_another_pulls() -> SimCluster:
+    sim = hosts("cpus:1", "cpus:1")
+    image = {"container": {"image": "sim-pull:20"}}
+    first = batch(0, "first", 1, constraints=["hostname==agent0"], **image)
+    crash = workload.CrashTask(40 * SECOND_US, "train")
+    sim.play([first, batch(30, "train", 1_000, gang=True, instances=2, **image), crash])
+    return sim
+
+
+@shows("back-off-never-starts-anew")
+def instance_crashes_long_after_a_crash_loop() -> SimCluster:
+    sim = hosts("cpus:1")
+    crashes = [workload.CrashTask(at_s * SECOND_US, "web") for at_s in (10, 20, 30, 40, 60, 200)]
+    sim.play([service(1, "web"), *crashes])
+    return sim
+
+
+@shows("cron-forgets-active-runs")
+def master_restarts_under_a_long_cron_run() -> SimCluster:
+    sim = hosts("cpus:2")
+    task = {"name": "t", "command": command(90), "mem": 32}
+    sim.play([workload.RunJob(0, {"name": "minutely", "schedule": "* * * * *", "task": [task]}, "ann")])
+    sim.until(sim.ledger, within_s=100)
+    restart_master(sim, sim.now_s + 50)
+    return sim
+
+
 # -- the queue and preemption -----------------------------------------------------------------------------------------
 
 

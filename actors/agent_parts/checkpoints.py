@@ -265,9 +265,10 @@ class Checkpoints:
             if is_wanted and not self._workload.frameworks[launch.framework_id].leaving:
                 ctx.send(CONTAINERIZER, replace(launch, lease=self._registration.lease))
 
-    def _fail(self, ctx: Context, key: str, number: int, error: str) -> None:
+    def _fail(self, ctx: Context, key: str, number: int, error: str, *, is_final: bool = False) -> None:
+        reason = "sandbox" if is_final else "checkpoint"
         for container_id in self._held.pop((key, number)).launches:
-            ctx.send(local(ctx.name), ContainerFailed(container_id, "checkpoint", f"The task did not start: {error}"))
+            ctx.send(local(ctx.name), ContainerFailed(container_id, reason, f"The task did not start: {error}"))
 
     def _take_launch_step(self, ctx: Context, step: LaunchStep) -> None:
         held = self._held.get((step.key, step.number))
@@ -276,7 +277,7 @@ class Checkpoints:
 
         held.text = step.text
         if step.error:
-            self._fail(ctx, step.key, step.number, step.error)
+            self._fail(ctx, step.key, step.number, step.error, is_final=step.is_final)
         elif step.versions is not None:
             self._merge(ctx, held.request, step.versions)
 

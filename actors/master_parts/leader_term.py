@@ -133,7 +133,7 @@ class LeaderTerm:
             self.operations,
             self.restores,
         )
-        self.checkpoints = Checkpoints(tables)
+        self.checkpoints = Checkpoints(tables, self.refusals)
         self.registration_parts = RegistrationParts(tables, self.agents, self.authorizer)
 
         self.operators = Operators(tables, self.registry, self.offers, self.failures)

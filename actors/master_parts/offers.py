@@ -294,7 +294,7 @@ class Offers(TermPart):
 
     def _filter_allocations(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Apply the rules that the scheduler core lacks: quarantine, slow hosts, back-off, and principals' limits."""
-        if self.cluster.withheld or self.cluster.impaired:
+        if self.cluster.withheld or self.cluster.impaired or self.cluster.pauses.avoided:
             allocations = self._without_withheld(ctx, allocations)
         if self.cluster.speeds.disks.slow:
             allocations = self._put_slow_hosts_last(ctx, allocations)
@@ -386,7 +386,7 @@ class Offers(TermPart):
         return sum(state.is_excluded(job, agent_id) for agent_id in agents)
 
     def _without_withheld(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
-        """Give back the allocations of agents that fail their framework's tasks (master_parts/quarantine.py)."""
+        """Give back the allocations of agents that fail or refuse their framework's tasks."""
         kept = []
         for allocation in allocations:
             why = self.cluster.why_withheld(allocation.framework_id, allocation.agent_id)

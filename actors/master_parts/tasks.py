@@ -45,6 +45,8 @@ limit can end tasks.
 """
 SHORT_TEXT = 100
 """The length of the longest ASCII status message for which a task's memory is not measured again."""
+_UNSTARTED = (TaskState.STAGING, TaskState.STARTING)
+_STARTED = (TaskState.RUNNING, TaskState.FINISHED)
 _REPORTED = {state.value: state for state in sorted(validation.REPORTED_STATES)}
 
 
@@ -169,9 +171,11 @@ class Tasks(TermPart):
         if status.state in UNFINISHED and previous_state not in TERMINAL and task.history[-1] is not previous_change:
             self.journal.task_ended(ctx, agent, task)
             self.quarantine.failed(ctx, framework, task)
-            self.refusals.ended(ctx, agent, task, status)
+            self.refusals.ended(ctx, task, status)
         elif self.cluster.suspects and status.state is TaskState.FINISHED:
             self.quarantine.succeeded(ctx, task)
+        if self.cluster.pauses.of_job and previous_state in _UNSTARTED and status.state in _STARTED:
+            self.refusals.started(ctx, task)
 
         if update.latest_healthy is not None:
             task.healthy = update.latest_healthy

@@ -69,6 +69,7 @@ class TransfersPort(BasePort):
         # Most agents never move a volume.
         from mesos_actor.isolation.confinement.id_ranges import IdRanges
         from mesos_actor.isolation.transfer.link import Side, Surroundings, receive, send
+        from mesos_actor.isolation.transfer.reading import Uncopyable
 
         host, _ = split(self._outlet.node)
         ranges = IdRanges(self._work_dir / "id_ranges")
@@ -80,7 +81,7 @@ class TransfersPort(BasePort):
                 asyncio.run(send(side) if request.move.is_source else receive(side))
             except Exception as error:  # noqa: BLE001 - whatever the other host or a disk causes, the user must hear it
                 text = str(error).encode(errors="replace").decode() or type(error).__name__
-                side.update(error=text[:MAX_ERROR_CHARS])
+                side.update(error=text[:MAX_ERROR_CHARS], is_final=isinstance(error, Uncopyable))
 
         threading.Thread(target=run, name="transfer", daemon=True).start()
         return side

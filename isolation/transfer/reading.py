@@ -37,6 +37,10 @@ MAX_SURVEYED_OWNERS = 10_000
 _HANDLE = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
+class Uncopyable(InvalidInput):
+    """An error raised for files that no host could be sent."""
+
+
 class _Visit(NamedTuple):
     """The walk enters or leaves an entry. `handle` names that very inode, whatever has happened to its path."""
 
@@ -50,11 +54,12 @@ class _Visit(NamedTuple):
 def _walk(descriptor: int, path: bytes, *, is_live: bool) -> Iterator[_Visit]:
     """Yield the entry and all below it. A directory comes a second time after its entries."""
     if len(path) > MAX_PATH_BYTES or path.count(b"/") > MAX_DEPTH:
-        raise InvalidInput(f"the path {os.fsdecode(path)!r:.80}... is too long or too deep; shorten it")
+        limits = f"at most {MAX_DEPTH} folders and {MAX_PATH_BYTES:,} bytes"
+        raise Uncopyable(f"a path is too long or too deep ({limits}); shorten {os.fsdecode(path)!r:.80}...")
     visit = _Visit(path, f"/proc/self/fd/{descriptor}", descriptor, os.fstat(descriptor))
     is_directory = stat.S_ISDIR(visit.about.st_mode)
     if os.geteuid() and (is_directory or stat.S_ISREG(visit.about.st_mode)) and not os.access(visit.handle, os.R_OK):
-        raise InvalidInput(
+        raise Uncopyable(
             f"the host's agent is not root, and may not read {os.fsdecode(path)!r}; change that file's mode"
         )
     yield visit
@@ -106,7 +111,7 @@ def read_volume(volume: Path) -> Generator[Record, None, None]:
                 first_paths[inode] = visit.path
                 table_bytes += LINK_ENTRY_BYTES + len(visit.path)
                 if table_bytes > MAX_LINK_TABLE_BYTES:
-                    raise InvalidInput(f"over {len(first_paths):,} files have hard links; use a backup to move those")
+                    raise Uncopyable(f"over {len(first_paths):,} files have hard links; use a backup to move those")
             try:
                 yield from _read_entry(visit, name, kind)
             except OSError as error:

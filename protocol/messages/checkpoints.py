@@ -116,6 +116,8 @@ class LaunchStep(Value, frozen=True):
     error: Text = ""
     versions: Few[Id[str]] | None = None
     """Merge these directories into the LIVE one, and start."""
+    is_final: bool = False
+    """Whether `error` would be the same on every host, so that the tasks fail."""
 
 
 class CheckpointSteps(Message, frozen=True):

@@ -155,6 +155,8 @@ class TransferReport(Message, frozen=True):
     note: Text = ""
     """What the target has left out."""
     error: Text = ""
+    is_final: bool = False
+    """Whether `error` is in the source's files, so that no other target would do."""
 
 
 class PollTransfer(Message, frozen=True):

@@ -254,6 +254,10 @@ class FakeTransfers(AnsweringPort):
         move_id = request.move.move_id
         if self._is_full():
             return TransferReport(move_id, error="its disk lacks the space")
+        own = self._checkpoints_of(self._host)
+        if request.move.role == ROLE and self._now_us() < own.cramped_until_us:
+            own.refusals.setdefault(move_id, (request.directories[0].volume_id, self._now_us()))
+            return TransferReport(move_id, error="its disk lacks the space")
         if not (request.peer.is_ready and request.peer.endpoint):
             return TransferReport(move_id, key="key", is_ready=bool(request.peer.endpoint))
 
@@ -266,7 +270,6 @@ class FakeTransfers(AnsweringPort):
                 source = self._checkpoints_of(host).contents.get(
                     msgspec.structs.replace(directory, version=version), {}
                 )
-                own = self._checkpoints_of(self._host)
                 own.add(directory, [source], began_us)
                 own.arrived_us = dict.fromkeys(source, began_us) | own.arrived_us
             else:

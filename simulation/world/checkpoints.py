@@ -25,6 +25,10 @@ class FakeCheckpoints:
         """What each container has found at its start."""
         self.arrived_us: dict[tuple[str, str], int] = {}
         """A job's id and a task's id -> when the first copy of that task's files to this machine began."""
+        self.cramped_until_us = 0
+        """The true time until which the disk has no space for a checkpoint from another host."""
+        self.refusals: dict[str, tuple[str, int]] = {}
+        """The id of each copy that was refused for that reason -> its line's key, and when."""
 
     def note_start(self, launch: LaunchContainer) -> None:
         for volume in launch.volumes:

@@ -74,7 +74,7 @@ _UNNAMED = {
 }
 """Reason -> its text for a viewer that does not see all teams."""
 _NAMES_NOBODY = frozenset(
-    {"constraint", "demand", "filtered", "gang", "inactive-agent", "inactive-framework", "priority"}
+    {"constraint", "demand", "filtered", "gang", "inactive-agent", "inactive-framework", "priority", "refused"}
     | {"exclusive", "gathering", "maintenance", "outlasts", "planned", "port", "share", "suppressed", "too-small"}
 )
 """The reasons whose texts are about the framework itself. The text of any other reason is hidden."""

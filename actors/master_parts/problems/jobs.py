@@ -27,6 +27,7 @@ from mesos_actor.actors.master_parts.problems.problem import (
     quoted,
     sentence,
 )
+from mesos_actor.actors.master_parts.problems.refusals import of_refusals
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
 from mesos_actor.protocol.messages.clients import Needs
@@ -70,6 +71,11 @@ def of_framework(view: View, finder: ObstacleFinder, framework: FrameworkEntry) 
     if framework.minimum_broken_us:
         yield _of_broken_minimum(framework)
 
+    # A service's own problem names its last refusal.
+    refusal = None if "unplaced" in framework.faults_since_us else of_refusals(view.cluster, framework)
+    if refusal is not None:
+        yield refusal
+
     progress = framework.progress or Progress()
     host_wait = view.host_wait_of(framework.framework_id)
     is_served = host_wait is not None and host_wait.is_starting
@@ -78,7 +84,7 @@ def of_framework(view: View, finder: ObstacleFinder, framework: FrameworkEntry) 
     for fault in progress.faults:
         since_us = framework.faults_since_us[fault.kind]
         waits = fault.kind in WAITING
-        if waits and is_served:
+        if waits and (is_served or refusal is not None):
             continue
         if view.now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0) or (waits and is_hopeless):
             if fault.kind == "starved":

@@ -84,7 +84,7 @@ def problems(view: View) -> list[Problem]:
             found.insert(0, of_suspended_job(view, framework, failure))
         elif framework.is_active and _waits_for_driver(view, framework):
             continue
-        elif framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
+        elif _may_have_problem(view, framework):
             found += of_framework(view, finder, framework)
         if framework.job is None and KIND_LABEL not in framework.info.labels:
             found += of_failed_launches(framework, view.now_us)
@@ -105,6 +105,12 @@ def _with_role(view: View, problem: Problem) -> Problem:
     if framework is None or problem.agent_id or (problem.kind == "scheduler-away" and framework.scheduler_problem):
         return problem
     return replace(problem, role=next(iter(framework.info.roles), DEFAULT_ROLE))
+
+
+def _may_have_problem(view: View, framework: FrameworkEntry) -> bool:
+    is_refused = framework.framework_id in view.cluster.pauses.of_job
+    is_waiting = bool(framework.faults_since_us or framework.demands)
+    return is_waiting or is_refused or bool(framework.lost_roles) or not framework.is_active
 
 
 def _waits_for_driver(view: View, framework: FrameworkEntry) -> bool:

@@ -144,6 +144,11 @@ class Diagnoser:
         if not self._fits(search, free_by_host, peers):
             return Diagnosis(reason="occupied", detail=_describe_occupation(search, free_by_host, peers))
 
+        if avoided := self._snapshot.state.facts.avoided_hosts(search.job):
+            search = search.only_on(lambda host: host.agent_id not in avoided)
+            if not self._fits(search, free_by_host, peers):
+                return Diagnosis(reason="unavailable", detail=list(avoided.values())[-1])
+
         # Only a job's scheduler knows all that the job needs.
         if pending.declined_until_us:
             search = search.only_on(lambda host: pending.declined_until_us.get(host.agent_id, 0) <= self._now_us)

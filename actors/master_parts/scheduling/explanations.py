@@ -138,6 +138,8 @@ class Explainer:
         job = self._job
         if not (host.active or state.passes_cordon(job, host)):
             return _Cause("inactive-agent", "the host is not connected")
+        if why := state.facts.avoided_hosts(job).get(host.agent_id):
+            return _Cause("refused", why)
         if job.pending is not None and job.pending.is_met:
             return _Cause("demand", "the job has been given all that it asked for")
         if not any(host.free_vector):

@@ -133,6 +133,10 @@ class HostFacts:
         """Whether the master passes no offer of the host on to the job, because the job's tasks fail there."""
         return False
 
+    def avoided_hosts(self, job: QueueEntry) -> Mapping[AgentId, str]:
+        """Return the hosts that have lately refused the job, each with the reason."""
+        return {}
+
     def has_declined(self, job: QueueEntry, agent_id: AgentId) -> bool:
         """Whether the job gave a reason when it last declined an offer of the host."""
         return False

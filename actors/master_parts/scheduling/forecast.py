@@ -204,7 +204,8 @@ class Forecaster:
     def _kind_of(self, job: QueueEntry) -> tuple[str, str]:
         """Return a key that is equal for jobs that fit in the same places."""
         pending = self._pending[job]
-        if job.holds or pending.declined_until_us or not job.preferences.is_queued:
+        has_own_hosts = pending.declined_until_us or self._state.facts.avoided_hosts(job)
+        if job.holds or has_own_hosts or not job.preferences.is_queued:
             return job.role, job.framework_id
         return job.role, job.signature_of(pending)
 

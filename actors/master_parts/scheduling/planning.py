@@ -122,6 +122,8 @@ class Planner:
         hosts = self._hosts_for(job)
         if pending.declined_until_us:
             hosts = [host for host in hosts if pending.declined_until_us.get(host.agent_id, 0) <= snapshot.now_us]
+        if avoided := snapshot.state.facts.avoided_hosts(job):
+            hosts = [host for host in hosts if host.agent_id not in avoided]
 
         # The capacity that gathers for a guest looks free. A plan that moved there would give up the capacity that it
         # has kept.

@@ -151,6 +151,9 @@ class MasterFacts(HostFacts):
     def is_withheld(self, job: QueueEntry, agent_id: AgentId) -> bool:
         return bool(self._cluster.why_withheld(job.framework_id, agent_id))
 
+    def avoided_hosts(self, job: QueueEntry) -> Mapping[AgentId, str]:
+        return self._cluster.pauses.avoided.get(job.framework_id, {})
+
     def has_declined(self, job: QueueEntry, agent_id: AgentId) -> bool:
         return agent_id in self._cluster.frameworks[job.framework_id].declines
 

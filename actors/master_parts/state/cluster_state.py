@@ -29,6 +29,7 @@ from mesos_actor.actors.master_parts.state.host_kinds import HostKinds
 from mesos_actor.actors.master_parts.state.key_table import KeyTable
 from mesos_actor.actors.master_parts.state.maintenance_schedule import MaintenanceSchedule
 from mesos_actor.actors.master_parts.state.master_process import MasterProcess
+from mesos_actor.actors.master_parts.state.pauses import PauseTable
 from mesos_actor.actors.master_parts.state.preferences import preferences_of
 from mesos_actor.actors.master_parts.state.restore import RestoreState
 from mesos_actor.actors.master_parts.state.secret_store import SecretStore
@@ -182,6 +183,7 @@ class ClusterState:
         #: agents whose latest tasks failed quickly, and the frameworks to which each is not offered for that reason
         self.suspects: dict[AgentId, Suspect] = {}
         self.withheld: dict[AgentId, frozenset[FrameworkId]] = {}
+        self.pauses = PauseTable()
         #: the agents that cannot start some frameworks' tasks (`find_obstacle`)
         self.impaired: set[AgentId] = set()
         self.speeds = HostSpeeds()
@@ -220,7 +222,7 @@ class ClusterState:
         """Return why the agent is not offered to this framework, although it is to others; empty if it is."""
         if framework_id in self.withheld.get(agent_id, ()):
             return "the job's tasks fail on this host"
-        return self.find_obstacle(framework_id, agent_id)
+        return self.pauses.avoided.get(framework_id, {}).get(agent_id) or self.find_obstacle(framework_id, agent_id)
 
     def find_obstacle(self, framework_id: FrameworkId, agent_id: AgentId) -> str:
         """Return why the agent cannot start the framework's tasks, such as one of its OBSTACLES; empty if it can."""

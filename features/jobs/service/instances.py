@@ -644,10 +644,11 @@ class ServiceInstances:
             if _has_run(status):
                 self.crashes.add(Crash(now_us, instance.task_id, instance.version))
                 self.changed["crashes"] = _encoder.encode(self.crashes)
+        elif status.is_refused_by_host:
+            pass  # the leader makes the pause, and other hosts need none
         elif status.is_refused or (status.state is TaskState.DROPPED and self.spec.volumes):
-            instance.not_before_us = (
-                now_us + self.backoff_us
-            )  # with a volume, it has only the agent that has dropped it
+            # With a volume, it has only the agent that has dropped it.
+            instance.not_before_us = now_us + self.backoff_us
 
         self._count_lost_host(instance, status, now_us)
         if status.state is TaskState.UNREACHABLE and not instance.ending:

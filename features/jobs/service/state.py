@@ -763,7 +763,7 @@ class ServiceState(DesiredService):
         if status.state is TaskState.UNREACHABLE:
             instance.successor.away = successor
         self._persist(instance)
-        if status.is_refused:
+        if status.is_refused and not status.is_refused_by_host:
             self.trial.not_before_us = max(self.trial.not_before_us, now_us + self.backoff_us)
             self._persist_trial()
         if not is_own_end(status) and read_end(status) is not AttemptEnd.HOST_LOST:

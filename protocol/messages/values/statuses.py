@@ -130,6 +130,11 @@ class Status(Value, frozen=True):
         return self.state is TaskState.DROPPED and is_refusal and self.notice is not Notice.LAUNCH_EXPIRED
 
     @property
+    def is_refused_by_host(self) -> bool:
+        """Whether the refusal is the host's. The leader then keeps the job from that host or port for a while."""
+        return self.is_refused and self.source is Source.AGENT
+
+    @property
     def is_killed_as_unhealthy(self) -> bool:
         """Whether the task was killed because it failed its health check."""
         return self.state is TaskState.KILLED and self.healthy is False and self.killed_by != SHUTDOWN

@@ -13,34 +13,19 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.checkpoints import ROLE
 from mesos_actor.protocol.messages.checkpoints import key_of as line_key
 from mesos_actor.protocol.messages.clients import MarkAgentGone
-from mesos_actor.protocol.messages.hosts import CordonAgent
 from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport
 from mesos_actor.protocol.messages.records import USER_KEY
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.simulation.judge.record import Process
 from mesos_actor.simulation.world.agent_ports import FakeTransfers
 from mesos_actor.testing import SimCluster, cluster
+from tests.actors.master_parts.trainings import await_start, cordon, first_host, has_all_of, other_host, spec, train
 from tests.features.history.old_cluster import team_cluster, type_command
-from tests.features.jobs.job_cluster import ask, cancel, data_of, instruct, outcome, rows, submit
+from tests.features.jobs.job_cluster import ask, cancel, instruct, outcome, rows, submit
 from tests.features.results.saved_files import until_gone
-from tests.simulation.cluster.drain_scene import drain, fail_over, load, uncordon
+from tests.simulation.cluster.drain_scene import drain, fail_over, uncordon
 
 pytestmark = pytest.mark.slow
-
-
-def spec(**keys: Any) -> dict[str, Any]:
-    group = {"name": "t", "command": ["sleep", "99999"], "cpus": 3, "checkpoint": "out"}
-    return {"name": "train", "task": [group | keys]}
-
-
-def train(hosts: int = 2, **keys: Any) -> tuple[SimCluster, FrameworkId]:
-    sim = cluster(hosts, resources="cpus:4;mem:1024;ports:[1000-1099]")
-    sim.run(3)
-    job = submit(sim, "batch", spec(**keys))
-    sim.until(lambda: sum(load(sim)) == keys.get("instances", 1))
-    sim.run(5)
-    return sim, job
 
 
 def cancelled_training(*, is_ephemeral: bool) -> tuple[SimCluster, SimAgent, SimAgent]:
@@ -55,29 +40,8 @@ def cancelled_training(*, is_ephemeral: bool) -> tuple[SimCluster, SimAgent, Sim
     return sim, leaving, staying
 
 
-def cordon(sim: SimCluster, agent: SimAgent) -> None:
-    data_of(ask(sim, CordonAgent(OperationId("cordon"), agent.agent_id), "cluster"))
-
-
-def first_host(sim: SimCluster) -> SimAgent:
-    return next(agent for agent in sim.agents if agent.name == sim.ledger()[0].host)
-
-
-def other_host(sim: SimCluster) -> SimAgent:
-    return next(agent for agent in sim.agents if agent is not first_host(sim))
-
-
 def drain_first_host(sim: SimCluster, **fields: Any) -> None:
     drain(sim, sim.agents.index(first_host(sim)), **fields)
-
-
-def await_start(sim: SimCluster, count: int = 2) -> Process:
-    sim.until(lambda: len(sim.ledger()) >= count, 300)
-    return sim.ledger()[count - 1]
-
-
-def has_all_of(later: Process, earlier: Process) -> bool:
-    return later.inherited.get((earlier.job_id, earlier.task_id), 0) >= earlier.end_s
 
 
 def folders(agent: SimAgent) -> list[str]:

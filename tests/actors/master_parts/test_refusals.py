@@ -2,12 +2,26 @@
 
 from __future__ import annotations
 
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.validation.network import port_taken_text
-from mesos_actor.simulation.world.commands import Run
-from mesos_actor.testing import cluster
-from tests.features.jobs.job_cluster import submit
+from collections.abc import Iterator
+from typing import Any
 
+import pytest
+
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport
+from mesos_actor.protocol.validation.network import port_taken_text
+from mesos_actor.simulation.world.agent_ports import FakeTransfers
+from mesos_actor.simulation.world.commands import Run
+from mesos_actor.testing import SimCluster, cluster
+from tests.actors.master_parts.trainings import (
+    cordon,
+    first_host,
+    train,
+)
+from tests.features.jobs.job_cluster import instruct, outcome, rows, submit
+
+pytestmark = pytest.mark.slow
 SLEEP = {"name": "web", "command": ["sleep", "1000000"]}
 
 
@@ -24,3 +38,44 @@ def test_a_port_in_use_is_kept_from_every_job_for_a_while() -> None:
         sim.run(seconds)
 
     assert tried == [100, 101, 102, 100]
+
+
+def refusals(sim: SimCluster) -> list[str]:
+    return [row["text"] for row in rows(sim, "problems", kind="launches-refused")]
+
+
+@pytest.mark.parametrize("keys", [{}])
+@pytest.mark.parametrize("cramped", [0, 1, 2])
+def test_a_training_goes_to_the_hosts_with_space(keys: dict[str, Any], cramped: int) -> None:
+    count = keys.get("instances", 1)
+    sim, job = train(hosts=count + 3, **keys)
+    used = {process.host for process in sim.ledger()}
+    free = [agent for agent in sim.agents if agent.name not in used]
+    for agent in sim.agents:
+        if agent not in free:
+            cordon(sim, agent)
+    free[cramped].checkpoints.cramped_until_us = 1 << 60
+    instruct(sim, job, "requeue", tasks=["t.0"])
+    sim.until(lambda: len(sim.ledger()) == 2 * count, 20)
+
+    assert len(free[cramped].checkpoints.refusals) <= count
+    assert refusals(sim) == []
+
+
+def test_a_checkpoint_that_no_host_could_be_sent_fails_its_job_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = FakeTransfers.answers
+
+    def refuse_to_send(port: FakeTransfers, message: Message) -> Iterator[Message]:
+        if isinstance(message, RunTransfer) and message.move.is_source:
+            return iter([TransferReport(message.move.move_id, error="a path is too deep", is_final=True)])
+        return answers(port, message)
+
+    monkeypatch.setattr(FakeTransfers, "answers", refuse_to_send)
+    sim, job = train(hosts=3)
+    cordon(sim, first_host(sim))
+    instruct(sim, job, "requeue", tasks=["t.0"])
+    first_host(sim).survivors.spoilt_us.append(sim.world.now_us)  # so the judge knows of the cause
+    sim.run(5)
+
+    assert job in sim.leader.cluster.removed
+    assert "a path is too deep" in outcome(sim, job)

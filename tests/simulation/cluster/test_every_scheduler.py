@@ -204,7 +204,17 @@ def the_only_host_refuses_launches_for_a_while(start: Start) -> str:
     return fate(sim, job)
 
 
-REFUSES_S = 5
+def one_host_refuses_every_launch(start: Start) -> str:
+    sim = cluster(agents=0)
+    sim.add_agent("cpus:2;mem:1024;ports:[1000-1099]", runs=lambda _: Run(fails="checkpoint"))
+    job = start(sim, cpus=1)
+    sim.run(20)
+    sim.add_agent("cpus:4;mem:1024;ports:[1000-1099]")
+    sim.run(30)
+    return fate(sim, job)
+
+
+REFUSES_S = 300
 MOVES = ("uses them", "it has no end to plan for, and moves when its host is drained")
 AT_MOST_ONCE = ("fails", "its work may have had effects, so it runs again only with `retries`")
 
@@ -215,7 +225,8 @@ TABLE: list[tuple[Callable[[Start], str], str, dict[Start, tuple[str, str]]]] = 
     (small_tasks_keep_the_host_busy, "runs", {}),
     (the_image_is_being_pulled, "tells", {}),
     (no_host_is_large_enough, "tells", {}),
-    (the_only_host_refuses_launches_for_a_while, "runs", {service: ("waits", "it tries again after `backoff`")}),
+    (the_only_host_refuses_launches_for_a_while, "runs", {}),
+    (one_host_refuses_every_launch, "runs", {}),
     (the_host_loses_power_for_3_s, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),
     (the_host_is_lost, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),
     (the_host_is_drained, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),

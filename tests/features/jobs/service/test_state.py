@@ -37,14 +37,14 @@ def test_an_instance_that_dies_is_started_again_after_a_growing_wait() -> None:
 
 @pytest.mark.parametrize("reason", [Reason.AGENT_FULL, Reason.TASK_UNAUTHORIZED])
 @pytest.mark.parametrize("is_update", [False, True])
-def test_a_launch_that_a_bound_refuses_is_repeated_after_a_pause(reason: Reason, is_update: bool) -> None:
+def test_a_launch_that_the_leader_refuses_is_repeated_after_a_pause(reason: Reason, is_update: bool) -> None:
     service = running(instances=1) if is_update else ServiceState(spec(instances=1))
     if is_update:
         service.apply(spec(instances=1, command=["new"]))
         service.advance(10 * S)
     for now_us in range(10 * S, 20 * S, S):
         (task,) = service.place(offer(), now_us)
-        service.apply_status(Status(task.task_id, TaskState.DROPPED, Source.AGENT, reason=reason), now_us)
+        service.apply_status(Status(task.task_id, TaskState.DROPPED, Source.MASTER, reason=reason), now_us)
 
         assert service.place(offer(), now_us) == []
         assert service.next_wake_us(now_us) == now_us + S

@@ -16,7 +16,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.validation.network import port_taken_text
 from mesos_actor.simulation.world.commands import Run
-from mesos_actor.testing import BrokenPromise, SimCluster, cluster
+from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import instruct, submit
 from tests.simulation.cluster.endpoint_rows import listed, rows, running
 
@@ -86,9 +86,6 @@ def test_a_fixed_port_has_one_holder_on_each_host(
     assert [len(agent.running()) for agent in sim.agents] == [1, 1]
     refused = [task for one in sim.leader.cluster.frameworks.values() for task in one.completed]
     assert bool(refused) == is_master_blind
-    if is_master_blind:  # the agent's refusals, which are the last defence, cost the batch its life
-        with pytest.raises(BrokenPromise, match="outcomes-are-true"):
-            sim.check()
 
 
 @pytest.mark.parametrize("kind", ["service", "batch"])

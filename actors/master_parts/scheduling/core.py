@@ -113,7 +113,7 @@ class SchedulerCore:
         for job in self._jobs_in(framework, roles):
             self.state.frameworks[framework].suppressed.discard(job.role)
             self.state.filters.drop_job(job)
-            self.state.all_dirty = True
+            self.state.asking[job] = None
             self.state.update_job(job)
 
     def suppress(self, framework: FrameworkId, roles: Sequence[Role]) -> None:
@@ -146,8 +146,9 @@ class SchedulerCore:
                 # Its offers never grow, so none would get past the filters from its former demand.
                 for agent in job.pending.answered_with_filter:
                     self.state.filters.drop_job_on(job, agent)
+            self.state.all_dirty |= job in self.state.plans  # capacity was kept for its former demand
+            self.state.asking[job] = None
             job.pending = pending if pending.demands else None
-            self.state.all_dirty = True
             self.state.update_job(job)
 
     def set_preferences(self, framework: FrameworkId, preferences: Preferences) -> None:
@@ -456,6 +457,8 @@ class SchedulerCore:
             state.dirty[state.hosts[agent]] = None
 
         state.kept.fill_added()
+        state.all_dirty = state.all_dirty or run.may_serve_any(state, state.asking)
+        state.asking = {}
         offers = []
         if state.replacing and (state.all_dirty or any(state.kept.on(host.agent_id) for host in state.dirty)):
             count_elastic_work(state)

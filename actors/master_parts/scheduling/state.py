@@ -80,6 +80,8 @@ class SchedulingState:
         """Agents that changed since the last run."""
         self.given_ports: dict[str, dict[str, ranges.Ranges]] = {}
         """Owner -> a host's IP address -> its part of `Host.given_ports`. An address can outlive its agent."""
+        self.asking: dict[QueueEntry, None] = {}
+        """The jobs that have begun to ask for more since the last run. That can help no other job."""
         self.all_dirty = False
         """Whether a change may affect all agents."""
         self.waiting: dict[QueueEntry, Waiting] = {}
@@ -602,7 +604,7 @@ class SchedulingState:
             self.tree.leave(job)
         elif job.sort_key is None:
             self.tree.enter(job)
-            self.all_dirty = True
+            self.asking[job] = None
 
         self._count_waiting(job)
         if job.sort_key is not None and job.pending is None:

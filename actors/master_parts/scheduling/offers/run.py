@@ -19,13 +19,18 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Callable, Container, Hashable, Iterator
+from collections.abc import Callable, Collection, Container, Hashable, Iterator
 from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
 from mesos_actor.actors.master_parts.scheduling.allocation import Allocation
-from mesos_actor.actors.master_parts.scheduling.elastic import is_owed, poorer_rivals, share_with_next
+from mesos_actor.actors.master_parts.scheduling.elastic import (
+    count_elastic_work,
+    is_owed,
+    poorer_rivals,
+    share_with_next,
+)
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.offers.backfill import Backfill
 from mesos_actor.actors.master_parts.scheduling.offers.placement import HostAllocation, Placer
@@ -54,8 +59,29 @@ PARK_FROM_AGENTS = 8
 """The fewest agents in a run for which jobs that can use none of them are removed from the order."""
 LARGE_RUN_AGENTS = 100
 """The number of agents from which a run shuffles them only for a job that has declared no demand."""
+MANY_SEARCHES = 8
+"""The number of different waiting jobs from which a new one is first tried alone."""
 Selection = Callable[[QueueEntry], bool] | None
 _UNRESERVED = frozenset("*")
+
+
+def may_serve_any(state: SchedulingState, jobs: Collection[QueueEntry]) -> bool:
+    """Whether a run over all hosts might offer something to one of these jobs. Such a run tries every waiting job
+    again, which a job that only joins them must not cost."""
+    if not jobs or len(state.signatures) < MANY_SEARCHES or len(jobs) > MANY_SEARCHES:
+        return bool(jobs)
+
+    count_elastic_work(state)
+    placer = Placer(state, list(state.open), Backfill(state))
+    for job in jobs:
+        if job.sort_key is None:
+            continue
+        pending = job.pending
+        if pending is None or pending.is_gang or job in state.replacing or not state.matching.check(pending.conditions):
+            return True
+        if placer.place(job, pending):
+            return True
+    return False
 
 
 def offer_kept_capacity(state: SchedulingState) -> list[Allocation]:

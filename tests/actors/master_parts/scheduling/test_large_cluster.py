@@ -109,3 +109,20 @@ def test_no_turn_of_the_leader_grows_with_tasks_or_jobs(host_count: int, job_cou
 
     assert first["place"] == 1 and first["start_us"]
     assert [turn for turn in turns if turn[0] > MOST_CALLS] == []
+
+
+def test_a_new_waiting_job_costs_the_same_beside_many_others() -> None:
+    def calls_beside(job_count: int) -> int:
+        world = CountingWorld()
+        world.agent("h", Resources.of(cpus=1, mem=128))
+        demand = Demand(Role("*"), Resources.of(cpus=2), 1, key="t")
+        for number in range(job_count):
+            world.add_waiting_job(f"j{number}", "ann", demand)
+        world.advance(100)
+
+        turns = world.turns = []
+        world.add_waiting_job("new", "ann", demand)
+        world.advance(1)
+        return sum(calls for calls, _ in turns)
+
+    assert calls_beside(200) < 1.2 * calls_beside(20)

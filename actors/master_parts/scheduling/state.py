@@ -395,21 +395,38 @@ class SchedulingState:
         claims of higher priorities, a preempted instance would take back the quota that it has just freed, and be
         preempted again for ever. Other jobs yield only to preemptions that are short of quota, which have victims on a
         host where they claim nothing.
+
+        Elastic work fills its role's own guarantee before it borrows another. So it may not borrow while a preemption
+        counts on that guarantee.
         """
-        if not self.claims or not (self.prioritized or job in self.replacing):
+        if not self.claims:
             return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
+
+        on_guarantee = self._claims_on_guarantee(job) if job.borrows_guarantees else []
+        with ExitStack() as charges:
+            for claim in dict.fromkeys((*on_guarantee, *self._outranking_claims(job))):
+                if claim.job.account is not None:
+                    claim.job.account.charge(claim.load.vector)
+                    charges.callback(claim.job.account.charge, claim.load.vector, -1)
+            return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees and not on_guarantee)
+
+    def _outranking_claims(self, job: QueueEntry) -> list[Claim]:
+        """The claims of higher priorities whose quota the job must leave free."""
+        if not (self.prioritized or job in self.replacing):
+            return []
 
         claims = list(self.claims.values())
         if job not in self.replacing:
             short_of_quota = {claim.job for claim in claims if not (claim.is_used or any(claim.load.vector))}
             claims = [claim for claim in claims if claim.job in short_of_quota]
+        return [claim for claim in claims if self.outranks(claim.job, job)]
 
-        with ExitStack() as charges:
-            for claim in claims:
-                if claim.job.account is not None and self.outranks(claim.job, job):
-                    claim.job.account.charge(claim.load.vector)
-                    charges.callback(claim.job.account.charge, claim.load.vector, -1)
-            return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
+    def _claims_on_guarantee(self, job: QueueEntry) -> list[Claim]:
+        """The unused claims of the jobs that share a guarantee with this one, and cannot borrow instead."""
+        assert job.account is not None
+        guaranteed = {account for account in job.account.chain if account.guaranteed}
+        firm = (claim for claim in self.claims.values() if not (claim.is_used or claim.job.borrows_guarantees))
+        return [claim for claim in firm if claim.job.account and not guaranteed.isdisjoint(claim.job.account.chain)]
 
     def is_kept_from(self, job: QueueEntry, host: Host) -> bool:
         """Whether the agent waits for the instances of other frameworks."""

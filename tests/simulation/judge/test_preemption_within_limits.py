@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import SimCluster, cluster, workload
 from tests.simulation.checks.elastic_scene import Scene
 from tests.simulation.judge.scenes import batch, hosts
@@ -92,6 +93,21 @@ def beside_an_idle_guarantee() -> SimCluster:
     sim = hosts("cpus:2", "cpus:2")
     sim.play(workload.SetQuota(15 * SECOND_US, role, guarantee_cpus=2) for role in ("lab", "idle"))
     return sim
+
+
+def test_elastic_victims_do_not_take_their_roles_guarantee_back() -> None:
+    sim = beside_an_idle_guarantee()
+    elastic = {"role": "lab", "preemptible": True, "kill_grace": 10}
+    on_first = {"constraints": ["hostname==agent0"]}
+    slow = batch(2, "slow", 0, command=["sim-task", "1000", "0", "ignores-term"], **elastic, **on_first)
+    sim.play([slow, batch(4, "quick", 1_000, placement="pack", **elastic)])
+    sim.play([batch(20, "urgent", 1_000, role="lab", priority=1, cpus=2, **on_first)])
+    sim.run(100)
+
+    stopped = [process for process in sim.ledger() if process.ended_by is EndedBy.PREEMPTION]
+    (urgent,) = (process for process in sim.ledger() if process.amounts["cpus"] == 2_000)
+    assert len(stopped) == 2
+    assert urgent.start_s == pytest.approx(max(process.end_s for process in stopped), abs=1)
 
 
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)

@@ -78,8 +78,8 @@ Bug = Callable[[pytest.MonkeyPatch], None]
 def accepted_resources_are_offered_again(patch: pytest.MonkeyPatch) -> None:
     """The allocator takes what was accepted for given back."""
 
-    def accepted(self: SchedulerCore, framework: Any, agent: Any, role: Any, resources: Any) -> None:
-        self.recover(framework, agent, role, resources)
+    def accepted(self: SchedulerCore, framework: Any, agent: Any, role: Any, resources: Any, assigned: Any) -> None:
+        self.recover(framework, agent, role, resources, assigned=assigned)
 
     patch.setattr(SchedulerCore, "accepted", accepted)
 

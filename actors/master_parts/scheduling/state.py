@@ -60,6 +60,7 @@ class Withheld(enum.StrEnum):
     EXCLUSIVE = "exclusive"
     CLAIMED = "claimed"
     QUOTA = "quota"
+    REFUSED = "refused"
     FILTERED = "filtered"
 
 
@@ -218,7 +219,7 @@ class SchedulingState:
         has_peers = any(
             request.relations and (job.holds or request.demand.absent_peers) for request in pending.requests
         )
-        if job.filters or is_partly_met or has_claim or has_peers:
+        if job.filters or is_partly_met or has_claim or has_peers or self.facts.avoided_hosts(job):
             return _own_signature(job)
         return self.waiting[job].signature
 
@@ -360,6 +361,8 @@ class SchedulingState:
         """
         if self.kept_for and self.is_kept_from(job, host):
             return Withheld.EVERY_HOST if self.kept_for[host.agent_id] else Withheld.OUTAGE
+        if host.agent_id in self.facts.avoided_hosts(job):
+            return Withheld.REFUSED
 
         whole = bundle = host.offerable(job)
         if not self.is_useful(job, whole[1]):

@@ -24,6 +24,7 @@ from mesos_actor.features.jobs.hosting.requests import Jobs
 from mesos_actor.protocol.ids import FrameworkId, is_sidecar
 from mesos_actor.protocol.messages.jobs import JobWait, ReportWait, is_batch
 from mesos_actor.protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait
+from mesos_actor.protocol.releases import Release, parse_release
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.rules import demands_error
@@ -182,7 +183,7 @@ class DormantJobs:
             assert framework.job is not None
             max_bytes = self._jobs.max_bytes(framework.info.principal)
             wait = self.waits[framework_id]
-            if not self._cluster.is_upgrade_finished:  # the woken scheduler declares its demands again
+            if parse_release(self._cluster.finished_release) < Release(0, 8):  # the woken scheduler declares again
                 wait = replace(wait, demands=tuple(replace(demand, key="", preferred=()) for demand in wait.demands))
             command = SetJobWait(framework_id, framework.job.next_index, wait, max_bytes)
 

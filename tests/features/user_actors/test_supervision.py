@@ -206,6 +206,48 @@ def test_advice_on_waiting_follows_the_hosts_that_a_pool_could_start() -> None:
     assert "no host has capacity for it yet" in actors.info(large).reason
 
 
+@pytest.mark.parametrize("pause_s", [0, 10])
+def test_shared_actors_fill_a_host_that_has_memory_for_one_worker(pause_s: int) -> None:
+    sim = cluster(agents=0)
+    sim.add_agent("cpus:2;mem:440")
+    actors = sim.actors()
+    spawned = []
+    for _ in range(3):
+        spawned.append(actors.spawn(Ledger, shared=True, mem=128))
+        sim.run(pause_s)
+    sim.run(2)
+
+    assert [actors.info(actor).state for actor in spawned] == ["running"] * 3
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_members_that_join_a_group_one_by_one_are_spread(shared: bool) -> None:
+    sim = cluster(agents=0)
+    for cpus in (2, 4, 16):
+        sim.add_agent(f"cpus:{cpus};mem:1024")
+    sim.run(3)
+    actors = sim.actors()
+    hosts = []
+    for _ in range(6):
+        member = actors.spawn(Ledger, group="ring", shared=shared, mem=32)
+        member.ask(Ledger.read).result()
+        hosts.append(actors.agent_of(member))
+
+    assert sorted(hosts) == ["agent0", "agent0", "agent1", "agent1", "agent2", "agent2"]
+
+
+def test_an_actor_starts_behind_more_kinds_than_are_declared_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(supervisor, "MAX_KINDS", 4)
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    for cpus in range(100, 109):
+        actors.spawn(Ledger, cpus=cpus)
+    small = actors.spawn(Ledger)
+    sim.run(30)
+
+    assert actors.info(small).state == "running"
+
+
 def test_shared_actors_use_one_process_and_crash_alone() -> None:
     sim = cluster(agents=1)
     actors = sim.actors()

@@ -448,6 +448,30 @@ def test_a_call_that_never_started_is_launched_again_within_bounds() -> None:
     assert "offer gone" in bench.settled[1][1]
 
 
+def test_a_call_outlasts_any_number_of_refusals_by_hosts() -> None:
+    bench = Bench()
+    bench.submit(1)
+    for _ in range(30):
+        (task,) = bench.offer()
+        bench.update(task, TaskState.DROPPED, reason=Reason.STORAGE_FULL)
+    (task,) = bench.offer()
+    bench.update(task, TaskState.DROPPED, message="offer gone")
+
+    assert len(bench.offer()) == 1
+    assert not bench.settled
+
+
+def test_a_call_that_has_run_is_not_repeated_when_its_host_comes_back_without_it() -> None:
+    bench = Bench()
+    bench.submit(1)
+    (task,) = bench.offer()
+    bench.update(task, TaskState.RUNNING)
+
+    bench.update(task, TaskState.DROPPED, message="The agent came back without it", reason=Reason.RECONCILIATION)
+
+    assert "came back without it" in bench.settled[1][1]
+
+
 def test_a_call_that_the_cluster_refuses_fails_with_its_words() -> None:
     bench = Bench(retries=3)
     bench.submit(1)

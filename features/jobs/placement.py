@@ -6,61 +6,18 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.values import Offer, Status, VolumeMount
-from mesos_actor.protocol.resources import ranges
+from mesos_actor.protocol.messages.values import Offer, VolumeMount
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 
 UNLISTED = "unlisted_ports"
-"""The name under which `HostPorts` adds `Offer.unlisted_ports` to an offer's resources. Only fixed ports use them."""
-AVOID_S = 30
-"""How long a scheduler avoids a port that an agent has found in use."""
-MAX_AVOIDED = 1_000
-"""The most ports in use that a scheduler remembers."""
+"""The name under which `with_unlisted_ports` adds `Offer.unlisted_ports` to an offer's resources."""
 
 
-class HostPorts:
-    """A scheduler's filter for the network ports in offers, which avoids for a while those that agents have found in
-    use.
-    """
-
-    def __init__(self) -> None:
-        self._until_s: dict[tuple[AgentId, int], float] = {}
-
-    def note(self, status: Status, now_s: float) -> None:
-        """Remember the ports that a status update reports as in use."""
-        port = status.taken_port
-        if port:
-            self._until_s[status.agent_id, port] = now_s + AVOID_S
-            if len(self._until_s) > MAX_AVOIDED:
-                del self._until_s[next(iter(self._until_s))]
-
-    def avoids_any(self, now_s: float) -> bool:
-        """Whether a port is still avoided."""
-        return any(until_s > now_s for until_s in self._until_s.values())
-
-    def usable(self, offers: Sequence[Offer], now_s: float, unlisted: bool = True) -> Sequence[Offer]:
-        """Return the offers without the ports in use and, if asked, with their unlisted ports as a resource. Pass each
-        task's part of these resources through `listed`."""
-        self._until_s = {key: until_s for key, until_s in self._until_s.items() if until_s > now_s}
-        if not (unlisted or self._until_s):
-            return offers
-
-        taken: dict[AgentId, list[tuple[int, int]]] = {}
-        for agent_id, port in self._until_s:
-            taken.setdefault(agent_id, []).append((port, port))
-        return [_without_ports(offer, ranges.canonical(taken.get(offer.agent_id, ()))) for offer in offers]
-
-
-def _without_ports(offer: Offer, taken: ranges.Ranges) -> Offer:
-    resources = offer.resources
-    if taken:
-        ports = (replace(entry, ranges=taken) for entry in resources.entries if entry.name == "ports")
-        resources = resources.without(Resources(tuple(ports)))
-    free = ranges.subtract(offer.unlisted_ports, taken)
-    if free:
-        resources += Resources((Resource(UNLISTED, ranges=free),))
-    return replace(offer, resources=resources)
+def with_unlisted_ports(offer: Offer) -> Offer:
+    """Return the offer with its unlisted ports as a resource. Pass each task's part of it through `listed`."""
+    if not offer.unlisted_ports:
+        return offer
+    return replace(offer, resources=offer.resources + Resources((Resource(UNLISTED, ranges=offer.unlisted_ports),)))
 
 
 def borrowing_refusal(mounts: Sequence[VolumeMount], offer: Offer) -> str | None:

@@ -349,9 +349,9 @@ class SlurmJob(Batch):
             self._persist_changes()
             self._proceed()
 
-    def idle_demands(self, now_s: float) -> list[Demand] | None:
+    def idle_demands(self) -> list[Demand] | None:
         """Nothing would wake a dormant job for another's task."""
-        return None if self.state.polled() else super().idle_demands(now_s)
+        return None if self.state.polled() else super().idle_demands()
 
     def pause_reason(self) -> str:
         if self.state.dependency_reason() == NEVER:

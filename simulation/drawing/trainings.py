@@ -27,7 +27,7 @@ LENGTH_S = 280
 def draw_training_run(seed: int) -> Trial:
     """Return the run of a seed."""
     rng = random.Random(f"training {seed}")
-    shape = ClusterShape(masters=1, agents=0, machines=(Machine(resources=resources(2)),) * HOSTS)
+    shape = ClusterShape(masters=1, agents=0, machines=_draw_machines(seed))
     steps: list[AnyStep] = [RunJob(5 * SECOND_US, _draw_training(rng), "ann")]
 
     faults: list[Timed] = []
@@ -39,6 +39,13 @@ def draw_training_run(seed: int) -> Trial:
     return Trial(
         seed=seed, shape=shape, bad_us=LENGTH_S * SECOND_US, work=work, faults=tuple(faults), cancels_jobs=True
     )
+
+
+def _draw_machines(seed: int) -> tuple[Machine, ...]:
+    """In half of the runs, some hosts refuse checkpoints for a while."""
+    rng = random.Random(f"cramped {seed}")
+    times_s = rng.choice(((0,), (0, 90, 160, LENGTH_S - 60)))
+    return tuple(Machine(resources=resources(2), cramped_us=rng.choice(times_s) * SECOND_US) for _ in range(HOSTS))
 
 
 def _draw_training(rng: random.Random) -> File:

@@ -9,7 +9,7 @@ from itertools import chain, takewhile
 from operator import or_
 from typing import NamedTuple
 
-from mesos_actor.simulation.judge.facts import Facts, is_within
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, Facts, is_within
 from mesos_actor.simulation.judge.files import ServiceFile, TaskNeeds, TaskSection, seconds
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Exemption
@@ -25,6 +25,8 @@ MAX_FAILING_S = 600
 """The longest time for which an instance that keeps failing owns its capacity."""
 QUICK_FAILURE_S = 5
 """The run time below which an instance's failures certainly count as consecutive."""
+MAX_PAUSE_S = 60
+"""The longest time for which a job avoids a host that has refused it."""
 MAX_DOUBLINGS = 5
 """The most doublings of a failing host's back-off. A failing host "is tried again after a minute, and then at growing
 intervals of up to 32 minutes" (docs/operate/monitoring.md).
@@ -339,6 +341,10 @@ def _may_be_set_aside(facts: Facts, host: Host, from_s: float, to_s: float) -> b
 
 def obstacle_on(facts: Facts, request: ResourceRequest, host: Host, time_s: float) -> Exemption | None:
     """Why an open host with free capacity does not take this request."""
+    has_refused = any(time_s - MAX_PAUSE_S - IN_FLIGHT_S <= refused_s <= time_s for _, refused_s in host.refusals)
+    if has_refused and any(site.job_id in request.job.ids for site in facts.record.checkpoint_sites):
+        return Exemption.REFUSING_HOST
+
     started = [process for process in facts.of_job[request.job] if process.start_s <= time_s]
     ended_here = (process for process in started if process.host == host.name and process.end_s <= time_s)
     has_run_elsewhere = any(process.host != host.name for process in started)  # without that, no host is to blame

@@ -37,6 +37,7 @@ class Promise(enum.StrEnum):
     MOVES_KEEP_DATA = "moves-keep-data"
     CHECKPOINTS_ARE_FOUND = "checkpoints-are-found"
     SICK_HOSTS_REST = "sick-hosts-rest"
+    REFUSING_HOSTS_REST = "refusing-hosts-rest"
     SLOW_HOSTS_COME_LAST = "slow-hosts-come-last"
     RESTORES_REPEAT_NOTHING = "restores-repeat-nothing"
     ALL_COMES_BACK = "all-comes-back"
@@ -99,6 +100,10 @@ class Exemption(enum.Enum):
     USER_LIMIT = "operate/quotas.md", "Her further jobs wait, even while the cluster is idle."
     MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"
     FAILING_HOST = "operate/monitoring.md", "keeps that job away from the host"
+    REFUSING_HOST = (
+        "operate/monitoring.md",
+        "The refusing host is tried again after 2 s, and then at growing intervals of up to a minute.",
+    )
     AWAITS_LOST_INSTANCE = (
         "work/services.md",
         "With `at_most_one = true`, the instance is replaced only when the host is back",

@@ -177,6 +177,8 @@ class Host(msgspec.Struct, kw_only=True, eq=False):
     """For how long after a task's end its operator has set it to keep the task's files."""
     remembered_ends: int = 900
     """How many of its latest ends it can report after a restore, at least."""
+    refusals: tuple[tuple[str, float], ...] = ()
+    """For each checkpoint that it has refused for lack of space: the line of attempts, and when."""
 
 
 class TroubleKind(enum.StrEnum):

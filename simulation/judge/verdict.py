@@ -12,6 +12,7 @@ from mesos_actor.simulation.judge.pools import check_pools
 from mesos_actor.simulation.judge.promises import Breach
 from mesos_actor.simulation.judge.pulls import check_pulls
 from mesos_actor.simulation.judge.record import Record
+from mesos_actor.simulation.judge.refusals import check_refusals
 from mesos_actor.simulation.judge.restores import check_restores
 from mesos_actor.simulation.judge.results import check_results, check_returns
 from mesos_actor.simulation.judge.schedules import check_schedules
@@ -47,6 +48,7 @@ CHECKS = (
     check_pools,
     check_status,
     check_sick_hosts,
+    check_refusals,
     check_slow_hosts,
     check_restores,
 )

@@ -111,6 +111,7 @@ class Recorder:
             stops=tuple(Stop(seconds_of(stop.start_us), seconds_of(stop.power_off_us)) for stop in agent.stops),
             remembered_ends=settings.max_completed_tasks - settings.max_completed_tasks // 10,
             gpu_losses_s=tuple(map(seconds_of, agent.health.gpu_losses_us)),
+            refusals=tuple((line, seconds_of(time_us)) for line, time_us in agent.checkpoints.refusals.values()),
             keeps_files_s=settings.gc_delay_ms / 1_000,
         )
 

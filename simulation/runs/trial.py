@@ -69,6 +69,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
     """Whether it has joined by an invitation, so that no master can dial it."""
     has_health_check: bool = False
     """Whether its agent runs a health check, every 10 s and for at most 5 s."""
+    cramped_us: int = 0
+    """For how long from the start its disk has no space for a checkpoint from another host."""
 
 
 class ClusterShape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -147,13 +149,14 @@ class ClusterShape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         for machine in self.machines:
             settings = {"isolation": machine.isolation, **HEALTH_CHECK_SETTINGS}
             of_gpus = GPUS_BY_RACK.get(machine.rack, {}) if "gpus" in machine.resources else {}
-            sim.add_agent(
+            agent = sim.add_agent(
                 machine.resources,
                 {"rack": machine.rack} | of_gpus | machine.attributes,
                 settings,
                 invited=machine.invited,
                 has_health_check=machine.has_health_check,
             )
+            agent.checkpoints.cramped_until_us = sim.world.now_us + machine.cramped_us
         return sim
 
     def hosts(self) -> list[str]:

@@ -112,8 +112,8 @@ class Driver(Batch):
             return super().pause_reason()
         return self._refusal or "submits its services"
 
-    def idle_demands(self, now_s: float) -> list[Demand] | None:
-        return super().idle_demands(now_s) if self._has_all_services else None
+    def idle_demands(self) -> list[Demand] | None:
+        return super().idle_demands() if self._has_all_services else None
 
     def _demands_of(self, waiting: Sequence[PendingQueue]) -> list[Demand]:
         if not waiting:

@@ -26,7 +26,7 @@ from mesos_actor.features.jobs.batch.identity import identity_of, with_nice
 from mesos_actor.features.jobs.batch.pending import PendingQueue
 from mesos_actor.features.jobs.batch.records import Instance
 from mesos_actor.features.jobs.batch.state import MAX_UNCONFIRMED, BatchState
-from mesos_actor.features.jobs.placement import HostPorts
+from mesos_actor.features.jobs.placement import with_unlisted_ports
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.sidecars import launches
 from mesos_actor.protocol import instructions, releases
@@ -107,7 +107,6 @@ class Engine(BuiltInFramework):
         self._asked_window: int | None = None
         #: The tasks that may have been launched with another time limit than their group has now.
         self._outdated: list[TaskId] = []
-        self._host_ports = HostPorts()
         self._has_fixed_ports = any(group.fixed_ports() for group in spec.task)
 
     @cached_property
@@ -162,7 +161,8 @@ class Engine(BuiltInFramework):
     # -- offers -----------------------------------------------------------------------------------------------------
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        offers = self._host_ports.usable(offers, self.now_s, unlisted=self._has_fixed_ports)
+        if self._has_fixed_ports:
+            offers = list(map(with_unlisted_ports, offers))
         self.state.now_s = self.now_s
         self._launch(offers)
         self._proceed()
@@ -299,7 +299,6 @@ class Engine(BuiltInFramework):
     # -- updates ----------------------------------------------------------------------------------------------------
 
     def on_update(self, status: Status) -> None:
-        self._host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
         if status.task_id in self._doubted:

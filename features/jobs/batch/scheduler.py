@@ -280,10 +280,10 @@ class Batch(Engine):
         self._persist_changes()
         self._proceed()
 
-    def idle_demands(self, now_s: float) -> list[Demand] | None:
+    def idle_demands(self) -> list[Demand] | None:
         """Return the demands if the batch only waits or runs, and a new scheduler would know as much; else None."""
         state = self.state
-        if state.outcome or state.lost or state.lineages.waiting or self._homes or self._host_ports.avoids_any(now_s):
+        if state.outcome or state.lost or state.lineages.waiting or self._homes:
             return None
         if len(state.running) > MAX_FEW or not all(map(self._only_runs, state.running)):
             return None

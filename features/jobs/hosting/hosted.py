@@ -503,7 +503,7 @@ class HostedScheduler(Actor):
         assert self.driver is not None
         batch = self.driver.author
         assert isinstance(batch, Batch)
-        demands = batch.idle_demands(ctx.now_us / 1e6)
+        demands = batch.idle_demands()
         if demands is None or not batch.connected or self.driver.known.kills:
             return
 

@@ -16,7 +16,7 @@ from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import with_constraints
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S
 from mesos_actor.features.jobs.ends import is_over
-from mesos_actor.features.jobs.placement import HostPorts
+from mesos_actor.features.jobs.placement import with_unlisted_ports
 from mesos_actor.features.jobs.service.assignment import PROBE, Assignment
 from mesos_actor.features.jobs.service.autoscaler import Autoscaler, Reading
 from mesos_actor.features.jobs.service.demands import ServiceDemands
@@ -129,7 +129,6 @@ class Service(BuiltInFramework):
         #: Why the latest task could not be started; empty after any other update.
         self.refusal = ""
         self.refused_versions = RefusedVersions()
-        self.host_ports = HostPorts()
         self.hosts = MatchingHosts()
         self._load({})
 
@@ -259,7 +258,7 @@ class Service(BuiltInFramework):
         self._proceed()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        offers = self._place_probe_task(self.host_ports.usable(offers, self.now_s))
+        offers = self._place_probe_task(list(map(with_unlisted_ports, offers)))
         now_us = self._now_us()
         missing = self.state.missing(now_us)
         wishes = self._demands().wishes(missing or self.state.seeking_capacity())
@@ -393,7 +392,6 @@ class Service(BuiltInFramework):
             self._persist_changes()
 
     def _update_instance(self, status: Status) -> None:
-        self.host_ports.note(status, self.now_s)
         if status.outdated:
             self._replace_outdated(status)
         if status.exceeded_grace_ms and not is_sidecar(status.task_id):
@@ -517,8 +515,7 @@ class Service(BuiltInFramework):
                 self._set_slow_stop(None)
                 self.declared = None  # declined offers may be useful now
                 self.hosts = MatchingHosts()
-                self.host_ports = HostPorts()  # and the operator may have freed a port
-                self.refused_versions = RefusedVersions()  # or granted a right
+                self.refused_versions = RefusedVersions()  # and the operator may have granted a right
                 return None
 
     def _change(self, request: instructions.AnyInstruction) -> None:

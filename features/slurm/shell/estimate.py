@@ -26,7 +26,7 @@ PAUSE_S = 0.2
 
 async def _ask_place(client: Client, request: Request, group: dict[str, Any], role: str) -> Place:
     unhindered = request._replace(array=[], dependencies=[], task_dependencies=[])
-    demands = SlurmJob(batch_of(unhindered, group, role, after=())).idle_demands(now_s=0)
+    demands = SlurmJob(batch_of(unhindered, group, role, after=())).idle_demands()
     assert demands, "a new batch waits for its first task"
 
     match = {"demand": msgspec.json.encode(demands[0]).decode(), "nice": str(request.nice)}

@@ -15,8 +15,12 @@ from mesos_actor.simulation.world.agent_ports import FakeTransfers
 from mesos_actor.simulation.world.commands import Run
 from mesos_actor.testing import SimCluster, cluster
 from tests.actors.master_parts.trainings import (
+    await_start,
     cordon,
     first_host,
+    has_all_of,
+    other_host,
+    spec,
     train,
 )
 from tests.features.jobs.job_cluster import instruct, outcome, rows, submit
@@ -44,7 +48,23 @@ def refusals(sim: SimCluster) -> list[str]:
     return [row["text"] for row in rows(sim, "problems", kind="launches-refused")]
 
 
-@pytest.mark.parametrize("keys", [{}])
+def test_a_training_waits_for_space_and_says_so() -> None:
+    sim, job = train()
+    cramped = other_host(sim)
+    cramped.checkpoints.cramped_until_us = sim.world.now_us + 4_000_000_000
+    cordon(sim, first_host(sim))
+    instruct(sim, job, "requeue", tasks=["t.0"])
+    sim.run(3_990)
+
+    assert 60 < len(cramped.checkpoints.refusals) < 75
+    assert ["its disk lacks the space" in text for text in refusals(sim)] == [True]
+    assert any("its disk lacks the space" in row.get("text", "") for row in rows(sim, "why", framework_id=job))
+    assert has_all_of(await_start(sim), sim.ledger()[0])
+    sim.run(1)
+    assert refusals(sim) == []
+
+
+@pytest.mark.parametrize("keys", [{}, {"gang": True, "instances": 2}])
 @pytest.mark.parametrize("cramped", [0, 1, 2])
 def test_a_training_goes_to_the_hosts_with_space(keys: dict[str, Any], cramped: int) -> None:
     count = keys.get("instances", 1)
@@ -60,6 +80,20 @@ def test_a_training_goes_to_the_hosts_with_space(keys: dict[str, Any], cramped: 
 
     assert len(free[cramped].checkpoints.refusals) <= count
     assert refusals(sim) == []
+
+
+def test_nothing_is_preempted_on_a_host_that_refuses_the_job() -> None:
+    sim = cluster(2, resources="cpus:4;mem:1024")
+    job = submit(sim, "batch", spec() | {"priority": 1})
+    await_start(sim, 1)
+    cordon(sim, first_host(sim))
+    other_host(sim).checkpoints.cramped_until_us = 1 << 60
+    instruct(sim, job, "requeue", tasks=["t.0"])
+    sim.run(70)
+
+    submit(sim, "batch", {"name": "low", "preemptible": True, "task": [SLEEP | {"cpus": 4}]})
+    sim.run(45)
+    assert [process.task_id for process in sim.ledger() if process.end_s > sim.now_s] == ["web.0"]
 
 
 def test_a_checkpoint_that_no_host_could_be_sent_fails_its_job_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

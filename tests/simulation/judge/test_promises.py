@@ -115,6 +115,11 @@ def sick_between(record: Record, start_s: float, end_s: float) -> Record:
     return replace(record, sicknesses=[Sickness(record.hosts[0].name, start_s, end_s, notice_s=15)])
 
 
+def refused_every_second(record: Record) -> Record:
+    first, *others = record.hosts
+    return replace(record, hosts=[replace(first, refusals=tuple(("line", time_s) for time_s in range(30))), *others])
+
+
 def sweep_stays_on_a_slow_disk() -> Record:
     sim = hosts("cpus:1")
     sim.play([batch(0, "sweep", 10, instances=15)])
@@ -304,6 +309,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.CHECKPOINTS_ARE_FOUND, lambda: changed(training_day(), "train", 1, inherited={})),
     (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),
     (Promise.STATUS_TELLS, lambda: sick_between(good_day(), 100, 300)),
+    (Promise.REFUSING_HOSTS_REST, lambda: refused_every_second(training_day())),
     (Promise.SLOW_HOSTS_COME_LAST, sweep_stays_on_a_slow_disk),
     (Promise.RESTORES_REPEAT_NOTHING, lambda: replace(good_day(), restores=[Restore(5, 6, Request(sent_s=NEVER))])),
     (Promise.ALL_COMES_BACK, lambda: changed(good_day(), "dropped", 0, end_s=NEVER)),

@@ -1014,6 +1014,17 @@ OF_RESTARTS = (
     ),
 )
 
+OF_REFUSALS = (
+    Bug(
+        "refusing-host-is-tried-at-once",
+        "planner",
+        "A training whose checkpoint does not fit a host is launched there again and again, beside a host with space.",
+        "actors.master_parts.refusals",
+        old="        self._switch(ctx, pause, is_on=True)\n",
+        new="",
+    ),
+)
+
 PLANTABLE = BUGS | {
     bug.name: bug
     for bug in (
@@ -1027,6 +1038,7 @@ PLANTABLE = BUGS | {
         *OF_EXECUTORS,
         *OF_STORES,
         *OF_CHECKPOINTS,
+        *OF_REFUSALS,
         *OF_RESTARTS,
     )
 }

@@ -158,7 +158,18 @@ def guest_waits_beside_a_sweep() -> SimCluster:
     return sim
 
 
+def next_host_lacks_space_for_a_checkpoint() -> SimCluster:
+    sim = hosts("cpus:1")
+    sim.play(
+        [batch(0, "train", 100, checkpoint="out"), workload.DrainAgent(CUT_S * 1_000_000, 0, lasts_us=1_000_000_000)]
+    )
+    sim.run(10)
+    sim.add_agent("cpus:1;mem:1024").checkpoints.cramped_until_us = sim.world.now_us + 100_000_000
+    return sim
+
+
 SCENES = {
+    "refusing-host-is-tried-at-once": next_host_lacks_space_for_a_checkpoint,
     "capacity-gathers-only-for-known-sizes": guest_waits_beside_a_sweep,
     "hanging-disk-keeps-its-tasks": disk_hangs_beside_an_idle_host,
     "slow-disk-attracts-work": disk_is_slow_beside_an_idle_host,

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.constraints import with_constraints
 from mesos_actor.actors.master_parts.scheduling import ALL_SLOTS, HostSpec, Load, Peers, ResourceRequest, fit
 from mesos_actor.features.jobs.batch.state import BatchState
-from mesos_actor.features.jobs.placement import HostPorts
+from mesos_actor.features.jobs.placement import with_unlisted_ports
 from mesos_actor.features.jobs.service.assignment import Assignment
 from mesos_actor.features.jobs.service.demands import ServiceDemands
 from mesos_actor.features.jobs.service.drain import MovableService
@@ -78,7 +78,7 @@ def offer_for(demand: Demand, host: DrawnHost) -> tuple[Offer, int]:
     if not host.offer.unlisted_ports:
         capacity -= Load(request.kinds.zero, ports=((UNLISTED_PORT, UNLISTED_PORT),))
     count = min(WAITING, fit(request, host.spec, capacity, Peers(request)).count)
-    (offer,) = HostPorts().usable([host.offer], 0)
+    offer = with_unlisted_ports(host.offer)
     return replace(offer, assigned=((demand.key, count),)), count
 
 

@@ -10,7 +10,7 @@ import pytest
 from mesos_actor.actors.agent_parts import checkpoints
 from mesos_actor.features.jobs.batch.checkpoints import SOURCE_LABEL, key_of
 from mesos_actor.protocol.ids import FrameworkId, OperationId
-from mesos_actor.protocol.messages.checkpoints import ROLE
+from mesos_actor.protocol.messages.checkpoints import ROLE, CheckpointReport
 from mesos_actor.protocol.messages.checkpoints import key_of as line_key
 from mesos_actor.protocol.messages.clients import MarkAgentGone
 from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport
@@ -439,3 +439,20 @@ def test_a_host_without_space_for_the_copy_is_passed_over(monkeypatch: pytest.Mo
     drain_first_host(sim)
 
     assert has_all_of(await_start(sim), sim.ledger()[0])
+
+
+def sweep(sim: SimCluster, instances: int) -> None:
+    job = submit(sim, "batch", spec(command=["true"], cpus=0.1, mem=8, instances=instances))
+    assert outcome(sim, job) == "finished"
+
+
+def test_a_task_reports_only_its_own_checkpoint_beside_many_others() -> None:
+    sim = cluster(1, resources="cpus:4;mem:1024")
+    sweep(sim, 100)
+    sim.run(25)
+    sizes: list[int] = []
+    sim.world.listen(CheckpointReport, lambda _, report: sizes.append(len(report.parts)))
+    for _ in range(5):
+        sweep(sim, 1)
+
+    assert len([size for size in sizes if size > 2]) <= 1 < len(sizes)  # a complete report may be due

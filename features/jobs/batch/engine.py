@@ -23,7 +23,7 @@ from mesos_actor.actors.framework import DEFAULT_REFUSE_S
 from mesos_actor.features.jobs.batch.checkpoints import QUERY_PREFIX
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.batch.identity import identity_of, with_nice
-from mesos_actor.features.jobs.batch.pending import PendingQueue
+from mesos_actor.features.jobs.batch.pending import TURN_POLL_S, PendingQueue
 from mesos_actor.features.jobs.batch.records import Instance
 from mesos_actor.features.jobs.batch.state import MAX_UNCONFIRMED, BatchState
 from mesos_actor.features.jobs.placement import with_unlisted_ports
@@ -48,6 +48,8 @@ holds, since the offers of a whole large cluster would come and go for each few 
 """
 MIN_WINDOW = MAX_UNCONFIRMED // 4
 """The free places in the launch window at which a paced batch asks for more offers."""
+TURN = "turn"
+"""The timer, and the query, that find out whether the groups that have their turn are stuck."""
 ROTATE = "rotate"
 """The timer that serves other queues, if there are more than the leader considers."""
 ROTATE_S = 1.0
@@ -100,6 +102,7 @@ class Engine(BuiltInFramework):
         self._will_ask = False
         self._will_declare = False
         self._will_rotate = False
+        self._will_check_turn = False
         self._needs_revive = False
         #: The running tasks of which this leader has not told yet. Their hosts may not have registered with it.
         self._doubted: set[TaskId] = set()
@@ -144,6 +147,12 @@ class Engine(BuiltInFramework):
             self.state.pending.rotate()
             self._declared = None
             self._declare_demand()
+            return
+        if name == TURN:
+            self._will_check_turn = False
+            if self.state.waiting() and self.state.pending.takes_turns():
+                self.query("queue", {"framework_id": self.framework_id}, TURN)
+                self._check_turn_later()
             return
         if name == PACED:
             self._asked_window = None
@@ -251,6 +260,11 @@ class Engine(BuiltInFramework):
         """Return what to launch on each offer, of a gang or else of one. A subclass may add variables."""
         return parts
 
+    def _check_turn_later(self) -> None:
+        if not self._will_check_turn:
+            self._will_check_turn = True
+            self.set_timer(TURN, TURN_POLL_S)
+
     def _declare_demand(self) -> None:
         """Declare the demand when it has grown, and suppress offers when there is none. (Launches are deducted from the
         declared demand, so an instance that must run again has to be declared again.)"""
@@ -269,6 +283,8 @@ class Engine(BuiltInFramework):
         if self.state.pending.has_unserved() and not self._will_rotate:
             self._will_rotate = True
             self.set_timer(ROTATE, ROTATE_S)
+        if waiting and self.state.pending.takes_turns():
+            self._check_turn_later()
 
         if not waiting:
             self.suppress()
@@ -434,7 +450,12 @@ class Engine(BuiltInFramework):
             self.set_timer(CHECKPOINTS, CHECKPOINTS_POLL_S)
 
     def _take_finding(self, result: QueryResult) -> bool:
-        """Apply the leader's answer about a checkpoint. Returns False for the answer to any other query."""
+        """Apply the leader's answer about a checkpoint or a turn. Returns False for the answer to any other query."""
+        if result.operation_id == TURN:
+            if result.rows:
+                self.state.pending.note_wait(json.loads(result.rows[0])["reason"])
+                self._proceed()
+            return True
         if not result.operation_id.startswith(QUERY_PREFIX):
             return False
 

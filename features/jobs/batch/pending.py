@@ -13,6 +13,12 @@ from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.features.jobs.batch.queue_sizer import QueueSizer
 from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
 
+STUCK_REASONS = frozenset({"unfit", "unavailable", "occupied", "outlasts", "maintenance", "declined"})
+"""The reasons in a row of the query `queue` for which the end of other batches' tasks would not help."""
+TURN_POLL_S = 5.0
+"""The interval at which a batch asks why it waits, while some of its groups wait behind one that waits alone."""
+STUCK_POLLS = 7
+"""The answers in a row after which stuck groups give up their turn. A preemption for them is over by then."""
 _RANK = attrgetter("rank")
 
 
@@ -44,6 +50,9 @@ class PendingQueues:
         self._queues: OrderedDict[Hashable, PendingQueue] = OrderedDict()
         #: The gangs and the groups that need whole hosts, in dependency order.
         self._alone: list[BatchGroup] = []
+        #: Those of them that have given up their turn.
+        self._passed: set[BatchGroup] = set()
+        self._stuck_polls = 0
         #: Each waiting group -> its queue, and its part of that queue's count.
         self._counted: dict[BatchGroup, tuple[PendingQueue, int]] = {}
         #: What the groups of a shared queue have learned about the time of their tasks. It outlasts the queue.
@@ -58,15 +67,37 @@ class PendingQueues:
         for key in list(islice(self._queues, MAX_SHAPES_PER_ROLE // 2, MAX_SHAPES_PER_ROLE)):
             self._queues.move_to_end(key)
 
+    def takes_turns(self) -> bool:
+        """Whether a group waits alone, and there are others."""
+        return bool(self._alone) and len(self._queues) > 1
+
+    def note_wait(self, reason: str) -> None:
+        """Process the leader's reason for the wait of the served queues. If they stay stuck, the next get their turn.
+        Any other wait may have a planned start, which the batch would lose with its demand."""
+        self._stuck_polls = self._stuck_polls + 1 if reason in STUCK_REASONS else 0
+        if self._stuck_polls < STUCK_POLLS:
+            return
+
+        self._stuck_polls = 0
+        if alone := self._served_alone():
+            self._passed.add(alone)
+        if alone is None or len(self._passed) == len(self._queues):
+            self._passed.clear()
+
+    def _served_alone(self) -> BatchGroup | None:
+        return next((group for group in self._alone if group not in self._passed), None)
+
     def first(self) -> tuple[PendingQueue, ...]:
         """The queues to serve now, in dependency order. A gang waits alone and goes first, and so does a group that
         needs whole hosts. Of more queues than the leader considers, the first are served."""
-        if self._alone:
-            return (self._queues[self._alone[0]],)
+        if self._alone and (alone := self._served_alone()):
+            return (self._queues[alone],)
         if len(self._queues) < 2:
             return tuple(self._queues.values())
 
-        oldest = islice(self._queues.values(), MAX_SHAPES_PER_ROLE)
+        oldest = islice(
+            (queue for queue in self._queues.values() if queue.key not in self._passed), MAX_SHAPES_PER_ROLE
+        )
         return tuple(sorted(oldest, key=lambda queue: queue.head.rank))
 
     def update(self, group: BatchGroup) -> None:
@@ -78,6 +109,8 @@ class PendingQueues:
 
         if queue is None:
             queue = self._enqueue(group)
+        if count < counted:
+            self._stuck_polls = 0
         queue.count += count - counted
         self._counted[group] = (queue, count)
         if not count:
@@ -104,6 +137,9 @@ class PendingQueues:
             del self._queues[queue.key]
         if group.spec.gang or group.spec.exclusive:
             _remove_sorted(self._alone, group)
+            self._passed.discard(group)
+        if len(self._passed) == len(self._queues):
+            self._passed.clear()
 
 
 def _remove_sorted(groups: list[BatchGroup], group: BatchGroup) -> None:

@@ -290,7 +290,9 @@ class Batch(Engine):
         if any(task_id in state.running for task_id in self._outdated):  # no agent confirms a new time limit
             return None
 
-        return None if state.pending.has_unserved() else self._demands_of(state.waiting())
+        if state.pending.has_unserved() or state.pending.takes_turns():
+            return None
+        return self._demands_of(state.waiting())
 
     def _only_runs(self, task_id: TaskId) -> bool:
         known = self.tasks.get(task_id)

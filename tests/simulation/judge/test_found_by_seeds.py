@@ -526,3 +526,28 @@ def test_a_launch_and_its_kill_may_arrive_after_the_drain() -> None:
     record = sim.read_record()
     record.cordons = []
     assert [breach.promise for breach in judge(record)] == [Promise.KILLS_HAVE_CAUSES]
+
+
+@pytest.mark.parametrize("other", [{}, {"gang": True}], ids=["before-plain", "before-gang"])
+@pytest.mark.parametrize("alone", [{"exclusive": True}, {"gang": True, "cpus": 2}], ids=["exclusive", "gang"])
+def test_a_group_that_services_block_lets_the_others_pass(alone: dict[str, Any], other: dict[str, Any]) -> None:
+    sim = hosts("cpus:2")
+    groups = [{"name": name, "command": command(5), "mem": 32, **keys} for name, keys in (("a", alone), ("b", other))]
+    mixed = workload.RunJob(5 * SECOND_US, {"name": "mixed", "role": "lab", "task": groups}, "bo")
+    sim.play([workload.FormTeam(0, "lab", ("ann", "bo"))])
+    sim.play([service(2, "web", role="lab"), mixed, workload.OrderJob(100 * SECOND_US, "web", instructions.Remove())])
+    sim.run(150)
+
+    (first,), (second,) = runs_of(sim, "b."), runs_of(sim, "a.")
+    assert (first.start_s, second.start_s) == pytest.approx((40, 100), abs=3)
+    assert first.has_succeeded and second.has_succeeded
+
+
+def test_a_gang_that_waits_for_a_batch_keeps_its_turn() -> None:
+    sim = hosts("cpus:2")
+    gang = {"name": "a", "command": command(5), "mem": 32, "gang": True, "instances": 2}
+    groups = [gang, {"name": "b", "command": command(1_000), "mem": 32}]
+    sim.play([batch(1, "early", 42), workload.RunJob(5 * SECOND_US, {"name": "mixed", "task": groups}, "bo")])
+    sim.run(100)
+
+    assert [process.task_id for process in sim.ledger()] == ["t.0", "a.0", "a.1", "b.0"]

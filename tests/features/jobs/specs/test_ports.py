@@ -86,6 +86,7 @@ def test_a_fixed_port_has_one_holder_on_each_host(
     assert [len(agent.running()) for agent in sim.agents] == [1, 1]
     refused = [task for one in sim.leader.cluster.frameworks.values() for task in one.completed]
     assert bool(refused) == is_master_blind
+    assert len(refused) < 30  # a refused launch is not repeated at once
 
 
 @pytest.mark.parametrize("kind", ["service", "batch"])

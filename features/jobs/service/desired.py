@@ -14,7 +14,14 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.constraints import SPREAD, Operator
 from mesos_actor.features.jobs.ends import is_over
-from mesos_actor.features.jobs.service.instances import ServiceInstance, ServiceInstances, Successor, Trial, is_ready
+from mesos_actor.features.jobs.service.instances import (
+    ServiceInstance,
+    ServiceInstances,
+    Successor,
+    Trial,
+    away_tasks,
+    is_ready,
+)
 from mesos_actor.features.jobs.service.version import MAIN, Version
 from mesos_actor.features.jobs.specs.fields import MAX_SERVICE_INSTANCES
 from mesos_actor.features.jobs.specs.services import STOP_FIRST, ServiceSpec
@@ -486,7 +493,7 @@ class DesiredService(ServiceInstances):
         """Like `restart`, for some slots. If the minimum forbids that, the restart fails at its deadline."""
         self.trial = replace(self.trial, most_healthy=0, ready_before=self.ready, is_rollback=False, excused=())
         for instance in instances:
-            for holder in (instance, instance.away):
+            for holder in (instance, *away_tasks(instance)):
                 if holder is not None and holder.task_id:
                     holder.is_stale = True
                     self._persist(instance)

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from mesos_actor.features.jobs.ends import is_over
-from mesos_actor.features.jobs.service.instances import OwnCapacity, ServiceInstance, is_ready, move_task
+from mesos_actor.features.jobs.service.instances import OwnCapacity, ServiceInstance, add_away_task, is_ready, move_task
 from mesos_actor.features.jobs.service.state import Missing, ServiceState, part_of
 from mesos_actor.features.jobs.service.version import MAIN
 from mesos_actor.features.jobs.specs.services import ServiceSpec
@@ -199,9 +199,13 @@ class MovableService(ServiceState):
         if part == MAIN and is_over(status):
             self.unready.pop(task_id, None)
             instance = self.instances[predecessor.index]
-            if status.state is TaskState.UNREACHABLE and not instance.task_id:
-                instance.away = predecessor
+            if status.state is TaskState.UNREACHABLE and not self._has_started(instance):
+                add_away_task(instance, predecessor)
             self._forget_predecessor(predecessor)
         else:
             self._update_readiness(predecessor, predecessor, status, now_us)
         return True
+
+    def _has_started(self, instance: ServiceInstance) -> bool:
+        """Whether the slot has a task that runs, ready or not."""
+        return bool(instance.task_id) and (MAIN not in instance.unready_parts or instance.task_id in self.unready)

@@ -141,7 +141,9 @@ class ServiceInstance(msgspec.Struct, array_like=True):
     """The scalars of its last task."""
     is_host_ephemeral: bool = False
     away: ServiceInstance | None = None
-    """The slot's task on an unreachable host, until another has started. The host may return with it (returns.py)."""
+    """The slot's task on an unreachable host, until another has started. The host may return with it (returns.py).
+    If that task was itself a replacement that had not started, its own `away` is the task that it was to replace.
+    """
     used_volumes: tuple[str, ...] = ()
     """The ids of the slot's own volumes that may hold data."""
     lost_volumes: tuple[str, ...] = ()
@@ -170,6 +172,18 @@ def move_task(source: ServiceInstance, target: ServiceInstance) -> None:
         empty = getattr(target, field)
         setattr(target, field, getattr(source, field))
         setattr(source, field, empty)
+
+
+def away_tasks(instance: ServiceInstance) -> list[ServiceInstance]:
+    """Return the slot's tasks on unreachable hosts, the newest first. There are at most two."""
+    return [] if instance.away is None else [instance.away, *away_tasks(instance.away)]
+
+
+def add_away_task(instance: ServiceInstance, holder: ServiceInstance) -> None:
+    """Note that the host of one of the slot's tasks is unreachable. The task that was away first stays known too."""
+    if earlier := away_tasks(instance):
+        holder.away = earlier[-1]
+    instance.away = holder
 
 
 def holder_of(instance: ServiceInstance, task_id: TaskId) -> ServiceInstance | Successor:
@@ -317,8 +331,8 @@ class ServiceInstances:
         self.instances[instance.index] = instance
         self.leaving.update(dict.fromkeys(instance.leaving, instance))
         self._kills += instance.leaving.items()
-        if instance.away is not None:
-            remember(self.lost, instance.away.task_id, instance)
+        for away in away_tasks(instance):
+            remember(self.lost, away.task_id, instance)
         for holder in (instance, instance.successor):
             if holder is not None and holder.task_id:
                 self.by_task[holder.task_id] = instance
@@ -652,8 +666,9 @@ class ServiceInstances:
 
         self._count_lost_host(instance, status, now_us)
         if status.state is TaskState.UNREACHABLE and not instance.ending:
-            instance.away = ServiceInstance(instance.index, failures=earlier_failures)
-            move_task(instance, instance.away)
+            away = ServiceInstance(instance.index, failures=earlier_failures)
+            move_task(instance, away)
+            add_away_task(instance, away)
         instance.task_id = TaskId("")
         instance.agent_id = AgentId("")
         instance.running_since_us = 0

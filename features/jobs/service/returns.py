@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from mesos_actor.actors.constraints import Site, is_too_near
 from mesos_actor.features.jobs.lost_hosts import without_host
 from mesos_actor.features.jobs.service.drain import MovableService
-from mesos_actor.features.jobs.service.instances import ServiceInstance, Successor, holder_of, move_task
+from mesos_actor.features.jobs.service.instances import ServiceInstance, Successor, away_tasks, holder_of, move_task
 from mesos_actor.features.jobs.service.state import part_of
 from mesos_actor.features.jobs.service.version import MAIN
 from mesos_actor.protocol.ids import AgentId, TaskId
@@ -47,7 +47,7 @@ class ReturningService(MovableService):
     def _may_fill(self, instance: ServiceInstance) -> bool:
         if instance.away is None:
             return True
-        return not self.spec.every_host and instance.away.task_id not in self.unconfirmed
+        return not self.spec.every_host and all(away.task_id not in self.unconfirmed for away in away_tasks(instance))
 
     def slot_awaiting(self, task_id: TaskId) -> ServiceInstance | None:
         """Return the slot from which this task, or the main task of this sidecar, is away."""
@@ -93,16 +93,20 @@ class ReturningService(MovableService):
             return
 
         is_wanted = is_alive and is_welcome and not self.removing
-        if instance.away is not None and instance.away.task_id == task_id:
+        if away := next((away for away in away_tasks(instance) if away.task_id == task_id), None):
             if instance.task_id and (status.state is not TaskState.RUNNING or status.healthy is False):
                 is_wanted = False  # the replacement that is on its way promises more
-            self._return_instance(instance, instance.away, is_wanted)
+            self._return_instance(instance, away, is_wanted)
         elif instance.successor is not None and instance.successor.away is not None:
             self._return_successor(instance, instance.successor, instance.successor.away, is_wanted)
         self._persist(instance)
 
     def _return_instance(self, instance: ServiceInstance, away: ServiceInstance, is_wanted: bool) -> None:
-        instance.away = None
+        other = next((other for other in away_tasks(instance) if other is not away), None)
+        instance.away = other
+        if other is not None:
+            other.away = None
+
         is_emptied = instance.successor is not None and instance.successor.is_alone
         if not is_wanted or is_emptied or not (instance.index in self.members or self.spec.every_host):
             return
@@ -140,6 +144,6 @@ class ReturningService(MovableService):
 
 
 def _away_from(instance: ServiceInstance) -> Iterator[ServiceInstance | Successor]:
-    for holder in (instance, instance.successor):
-        if holder is not None and holder.away is not None:
-            yield holder.away
+    yield from away_tasks(instance)
+    if instance.successor is not None and instance.successor.away is not None:
+        yield instance.successor.away

@@ -551,3 +551,21 @@ def test_a_gang_that_waits_for_a_batch_keeps_its_turn() -> None:
     sim.run(100)
 
     assert [process.task_id for process in sim.ledger()] == ["t.0", "a.0", "a.1", "b.0"]
+
+
+@pytest.mark.parametrize("is_drained", [False, True], ids=["replaced", "drained"])
+def test_an_instance_is_taken_back_if_its_replacement_went_to_a_silent_host(is_drained: bool) -> None:
+    sim = hosts("cpus:1")
+    sim.play([service(1, "web")])
+    sim.run(10)
+    sim.add_agent("cpus:1;mem:1024")
+    for _ in range(2):  # too small for the instance; with them, two silent hosts are no outage of the network
+        sim.add_agent("cpus:0.5;mem:1024")
+    sim.faults.isolate("agent0", at_s=30, for_s=70)
+    sim.faults.isolate("agent1", at_s=31 if is_drained else 53, for_s=200)
+    if is_drained:
+        sim.play([workload.DrainAgent(33 * SECOND_US, 0, lasts_us=200 * SECOND_US, deadline_ms=600_000)])
+    sim.run(150)
+
+    assert [launch.task_id for launch in sim.read_record().launches] == ["web.0.1", "web.0.2"]
+    assert [(process.task_id, process.ended_by) for process in sim.ledger()] == [("web.0.1", EndedBy.NOBODY)]

@@ -114,14 +114,7 @@ def _matcher_without_re2(pattern: str) -> Callable[[str], bool]:
 
 
 def site_of(offer: Offer) -> Site:
-    """Return what a `Placement` needs to know of an offer's agent.
-
-    Example:
-        placement.add("web-1", site_of(offer))
-
-    Args:
-        offer: An offer that the framework has received.
-    """
+    """Return the site of an offer's agent: its attributes for constraints."""
     attributes = {attribute.name: attribute.value for attribute in offer.attributes}
     return attributes | built_in_attributes(offer.hostname, offer.agent_id, offer.isolation, offer.release)
 

@@ -4,7 +4,6 @@ and masters.
 
 from __future__ import annotations
 
-import re
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -12,7 +11,7 @@ import msgspec
 
 from mesos_actor._version import __version__
 from mesos_actor.actors.built_in_framework import BuiltInFramework
-from mesos_actor.actors.constraints import Constraint, Operator, first_unmet, parse_constraint, with_constraints
+from mesos_actor.actors.constraints import Constraint, first_unmet, parse_constraint, with_constraints
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S
 from mesos_actor.features.jobs.ends import AttemptEnd, is_over, read_end
 from mesos_actor.features.jobs.wants import BESIDE_WORKER, WAITS, WaitReporter, beside_worker, no_capacity_text
@@ -23,7 +22,7 @@ from mesos_actor.features.workers.environment import BUILDING, Environment, dige
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
-from mesos_actor.protocol.messages.bounds import MAX_SHAPES_PER_ROLE
+from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_SHAPES_PER_ROLE
 from mesos_actor.protocol.messages.clients import Needs, QueryResult
 from mesos_actor.protocol.messages.jobs import Fault, Pending, Progress
 from mesos_actor.protocol.messages.scheduler import Instruction
@@ -267,8 +266,9 @@ class ActorSupervisor(BuiltInFramework):
             process = _process_key(entries[0])
             hosts = {entry.agent_id for entry in launched if _is_joinable(entry) and _process_key(entry) == process}
             if hosts:
-                has_worker = Constraint("agent", Operator.MATCHES, "|".join(map(re.escape, sorted(hosts))))
-                yield beside_worker(demand, spec.resources, len(entries)), [*constraints, has_worker]
+                joining = beside_worker(demand, spec.resources, len(entries))
+                preferred = tuple(map(AgentId, sorted(hosts)[:MAX_FEW]))
+                yield msgspec.structs.replace(joining, preferred=preferred), constraints
 
     def _needs_of(self, entry: Entry) -> Needs:
         return Needs(Role(self.roles[0]), entry.spec.resources + WORKER_RESOURCES, entry.spec.constraints)

@@ -165,6 +165,7 @@ class Snapshot:
         key = (job, request.demand.group, request.demand.ignored_tasks, request.demand.absent_peers)
         if key not in self._peers:
             self._peers[key] = list(self.state.peer_tasks(job, request))
+            self.work += (len(request.demand.ignored_tasks) + len(request.demand.absent_peers)) // 4
         return self._peers[key]
 
     def check_constraints(self, pending: PendingDemand) -> bool:

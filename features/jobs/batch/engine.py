@@ -132,6 +132,12 @@ class Engine(BuiltInFramework):
             self.state.take_back(task_id)
         self._proceed()
 
+    def on_disconnected(self) -> None:
+        """The next leader gets the last demand at once, which must name the tasks that it may not know of."""
+        self._doubted = set(self.state.running)
+        self._declared = None
+        self._declare_demand()
+
     def on_timer(self, name: str) -> None:
         if name == DECLARE:
             self._declare_demand()

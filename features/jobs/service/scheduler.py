@@ -198,6 +198,7 @@ class Service(BuiltInFramework):
 
     def on_disconnected(self) -> None:
         self.state.doubt_all()
+        self._declare_demand(self._now_us())  # the next leader gets the last demand at once
 
     def on_rows(self, result: QueryResult) -> None:
         if result.operation_id.startswith(QUERY):

@@ -61,10 +61,13 @@ def test_a_service_does_not_start_empty_beside_its_volume_in_a_lost_role(cluster
     cluster.ok("service", "remove", "db")
     until(lambda: cluster.cli("access", "set", "@ann", "--roles", "ann").status == 0, "the service has ended")
 
-    refused = cluster.cli("apply", file, env=ann)
-    assert refused.status != 0 and "its volume db.data.0 is in the role 'db'" in refused.err
+    assert cluster.cli("apply", file, env=ann).status == 0
+    until(lambda: "its volume data is in the role 'db'" in cluster.cli("why", "db", env=ann).out, "`why` says so")
+    assert [row["role"] for row in cluster.rows("volumes")] == ["db"]
 
     cluster.ok("access", "set", "@ann", "--roles", "ann,db")
+    cluster.ok("service", "remove", "db")
+    until(lambda: cluster.cli("service", "retry", "db").status != 0, "the service has ended")
     assert cluster.cli("apply", "--wait", file, env=ann).status == 0
     until(lambda: cluster.cli("logs", "db", env=ann).out == "2\n", "the first line is still there")
 

@@ -378,3 +378,16 @@ def test_a_shared_actor_joins_no_worker_of_an_earlier_release(monkeypatch: pytes
     crash(pair[0])
 
     assert pair[0].ask(Ledger.read).result() == []
+
+
+def test_actors_start_while_shared_ones_have_workers_on_many_hosts() -> None:
+    sim = cluster(agents=14)
+    actors = sim.actors()
+    sim.run(3)
+    actors.spawn_group(Ledger, 14, name="g", shared=True)
+    sim.run(5)
+
+    late = [actors.spawn(Ledger, shared=True), actors.spawn(Ledger)]
+    sim.run(5)
+
+    assert [actors.info(actor).state for actor in late] == ["running", "running"]

@@ -137,3 +137,29 @@ def test_demands_of_equal_size_for_different_hosts_are_both_met() -> None:
     sim.run(3)
 
     assert counts(sim) == [0, 1, 1, 1]
+
+
+@pytest.mark.parametrize("seed", [1, 4])
+@pytest.mark.parametrize("kind", ["batch", "service"])
+def test_a_distance_holds_while_a_new_leader_has_not_heard_of_a_peer(kind: str, seed: int) -> None:
+    sim = cluster(agents=0, masters=3, seed=seed)
+    for zone in "aab":
+        sim.add_agent("cpus:8;mem:1024", {"zone": zone})
+    sim.run(4)
+    keys = {"name": "t", "command": ["sleep", "1000"], "instances": 3, "mem": 32, "constraints": ["zone:UNIQUE"]}
+    if kind == "batch":
+        sim.add_framework(lambda: Batch(batch_spec({"name": "b", "task": [keys]})))
+    else:
+        sim.add_framework(lambda: Service(service_spec(keys)))
+    sim.run(8)
+
+    busy = next(agent for agent in sim.agents[:2] if agent.running())
+    leader = sim.leading_host()
+    for master in sim.masters:
+        sim.world.network.cut(busy.name, master.name)
+    leader.crash()
+    sim.run(8)
+    sim.world.network.heal()
+    sim.run(40)
+
+    assert sum(len(agent.running()) for agent in sim.agents[:2]) == 1

@@ -34,6 +34,12 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 SPREAD_PATIENCE_US = 2_000_000
 """How long a service's instances wait for hosts that are on offer to others, so that they spread."""
+WORK_PER_STEP = 8
+"""The work of one offer in a ranking's order, with its allocation."""
+MAX_RANKING_WORK = 20_000
+"""The work budget of one user's rankings in a run, about 0.15 s. Unlike other searches, they may succeed for long."""
+RANKING_PAUSE_US = 200_000
+"""The time until the next run goes on with them."""
 LASTING_PATIENCE_US = 500_000
 """How long new demand waits for a permanent host that is on offer to another job, before it takes an ephemeral one."""
 _FREE_VECTOR = attrgetter("free_vector")
@@ -63,6 +69,10 @@ class _Attempt(msgspec.Struct):
     is_for_replacements: bool = False
     shares: Mapping[Host, int] | None = None
     """The most tasks that each host gets of a balanced gang."""
+
+
+def _named_peers(request: ResourceRequest) -> int:
+    return len(request.demand.absent_peers) + len(request.demand.ignored_tasks)
 
 
 def _count_offer(ranking: HostRanking, pending: PendingDemand, position: int, host: Host, counts: list[int]) -> None:
@@ -116,6 +126,7 @@ class Placer:
         self._peers: dict[QueueEntry, list[Peers | None]] = {}
         self._rankings: dict[QueueEntry, dict[int, HostRanking]] = {}
         """For each job, the rankings of its demands by their positions."""
+        self._ranking_work = Counter[str]()
         self.work = 0
         """The jobs, hosts and constraints that were examined."""
 
@@ -180,7 +191,7 @@ class Placer:
         if job not in self._peers:
             self._peers[job] = [self._state.count_peers(job, request) for request in pending.requests]
             if any(self._peers[job]):
-                self.work += job.holds
+                self.work += job.holds + sum(map(_named_peers, pending.requests)) // 4
         return self._peers[job]
 
     def _best_first(
@@ -224,32 +235,53 @@ class Placer:
     def _place_ranked(self, job: QueueEntry, pending: PendingDemand, only_replacements: bool) -> list[HostAllocation]:
         """Return the next offer for the first demand that can have one."""
         state = self._state
+        if self._ranking_work[job.user.principal] > MAX_RANKING_WORK:
+            state.wake_at(state.now_us + RANKING_PAUSE_US)
+            return []
+
+        # The hosts' part lets every demand be tried. The rest bounds what a demand may name.
+        max_work = self.work + MAX_RANKING_WORK + 4 * len(pending.demands) * (len(state.hosts) + job.holds)
         counts = pending.replacement_counts if only_replacements else pending.missing_counts
         for position, (request, missing) in enumerate(zip(pending.requests, counts, strict=True)):
             if not missing or not contains(self._largest_free, request.shape):
                 continue
 
-            ranking = self._ranking_of(job, pending, position)
-            awaited = self._count_awaited_hosts(job, request)
-            for host, most in ranking.best_first(missing, awaited):
-                if awaited and host not in ranking.preferred and ranking.has_share(host, missing, awaited):
-                    job.spreads_until_us = job.spreads_until_us or state.now_us + SPREAD_PATIENCE_US
-                    state.dirty[host] = None
-                    state.wake_at(job.spreads_until_us)
-                    continue
-
-                wanted = [0] * len(counts)
-                wanted[position] = min(missing, most)
-                attempt = _Attempt(job, pending, wanted, [ranking.peers] * len(counts), state.kinds.zero)
-                attempt.is_for_replacements = only_replacements
-                if part := self._part_on(attempt, host):
-                    return [part]
+            work_before = self.work
+            if part := self._next_ranked(job, pending, position, missing, only_replacements):
+                self._ranking_work[job.user.principal] += self.work - work_before
+                return [part]
+            if self.work > max_work:
+                break
         return []
+
+    def _next_ranked(
+        self, job: QueueEntry, pending: PendingDemand, position: int, missing: int, only_replacements: bool
+    ) -> HostAllocation | None:
+        state = self._state
+        request = pending.requests[position]
+        ranking = self._ranking_of(job, pending, position)
+        awaited = self._count_awaited_hosts(job, request)
+        for host, most in ranking.best_first(missing, awaited):
+            if awaited and host not in ranking.preferred and ranking.has_share(host, missing, awaited):
+                job.spreads_until_us = job.spreads_until_us or state.now_us + SPREAD_PATIENCE_US
+                state.dirty[host] = None
+                state.wake_at(job.spreads_until_us)
+                continue
+
+            self.work += 1
+            wanted = [0] * len(pending.requests)
+            wanted[position] = min(missing, most)
+            attempt = _Attempt(job, pending, wanted, [ranking.peers] * len(wanted), state.kinds.zero)
+            attempt.is_for_replacements = only_replacements
+            if part := self._part_on(attempt, host):
+                self.work += WORK_PER_STEP
+                return part
+        return None
 
     def _ranking_of(self, job: QueueEntry, pending: PendingDemand, position: int) -> HostRanking:
         rankings = self._rankings.setdefault(job, {})
         if position in rankings:
-            self.work += rankings[position].take_work() // LOOKUPS_PER_WORK
+            self.work += rankings[position].take_lookups() // LOOKUPS_PER_WORK
             return rankings[position]
 
         state = self._state
@@ -262,7 +294,7 @@ class Placer:
             ranking.add(spec, 1)
         for agent_id, counts in pending.offered_counts.items():
             _count_offer(ranking, pending, position, state.hosts[agent_id], counts)
-        self.work += job.holds // LOOKUPS_PER_WORK
+        self.work += (job.holds + len(pending.offered_counts) + _named_peers(request)) // 4
         return ranking
 
     def _in_tiers(self, job: QueueEntry, pending: PendingDemand, request: ResourceRequest) -> list[tuple[int, Host]]:

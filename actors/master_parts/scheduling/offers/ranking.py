@@ -11,17 +11,21 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cached_property
 
-from mesos_actor.actors.constraints import Operator, count_allowed
+from mesos_actor.actors.constraints import Constraint, Operator, count_allowed
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.request import HostSpec, Peers, ResourceRequest
 
-_Heap = list[tuple[int, int, Host]]
-"""Hosts that differ only in their own tasks, each with the score of those and its place in the given order."""
+_Domain = list[tuple[int, int, Host]]
+"""A heap of the hosts that differ only in their own tasks, each with the score of those and its place among equals."""
+_Rank = tuple[int, ...]
 
 
 class HostRanking:
     """The hosts for one demand in one run, best first. `list_hosts` returns them in the order that breaks ties, each
     with a tier. A lower tier goes first, wherever the other tasks run.
+
+    Scores are brought up to date only when they reach the top of their heap, so a task costs about the same among many
+    hosts and racks.
     """
 
     def __init__(
@@ -30,8 +34,9 @@ class HostRanking:
         self.peers = Peers(request)
         self.preferred = preferred
         """How many more tasks each host gets before any other host is tried."""
-        self._work = 0
+        self._lookups = 0
         self._tiers: dict[Host, int] = {}
+        self._dropped = 0
         self._list_hosts = list_hosts
         self._spreads = request.demand.spread
         self._groupings = [rule for rule in request.relations if rule.operator is Operator.GROUP_BY]
@@ -44,11 +49,11 @@ class HostRanking:
         self._on_host[host.site["agent"]] += count
         self._in_zone[host.site.get("zone")] += count
 
-    def take_work(self) -> int:
-        """Return how many heaps were compared since the last call."""
-        work = self._work
-        self._work = 0
-        return work
+    def take_lookups(self) -> int:
+        """Return how many counts were read since the last call."""
+        lookups = self._lookups
+        self._lookups = 0
+        return lookups
 
     def has_share(self, host: Host, missing: int, further_hosts: int) -> bool:
         """Whether the host has its even share of all tasks already, if so many further hosts were to get some."""
@@ -59,54 +64,76 @@ class HostRanking:
         """Yield each host with the most tasks that it is to get at once. Stop at the first that takes any: those that
         were passed over are dropped, because free capacity only shrinks during a run.
         """
-        for host, count in list(self.preferred.items()):
+        while self.preferred:
+            host, count = next(iter(self.preferred.items()))
             if count > 0:
                 yield host, count
             del self.preferred[host]
 
-        while heap := min(filter(self._is_open, self._heaps), key=self._rank, default=None):
-            self._work += len(self._heaps)
-            yield heap[0][2], self._step(missing, further_hosts)
-            heapq.heappop(heap)
+        verdicts: dict[tuple[Constraint, int], bool] = {}
+        while domain := self._best_domain(verdicts):
+            yield domain[0][2], self._step(missing, further_hosts)
+            heapq.heappop(domain)
+            self._dropped += 1
 
     def _step(self, missing: int, further_hosts: int) -> int:
         """Steps shrink as the tasks run out, so that a large job needs few of them, and still ends up even."""
         if self._groupings:
             return 1
-        return max(1, missing // (self._host_count + further_hosts)) if self._spreads else missing
-
-    @property
-    def _host_count(self) -> int:
-        return sum(map(len, self._heaps))
+        return max(1, missing // (len(self._tiers) - self._dropped + further_hosts)) if self._spreads else missing
 
     @cached_property
-    def _heaps(self) -> list[_Heap]:
-        heaps: dict[tuple[object, ...], _Heap] = {}
+    def _domains(self) -> list[tuple[_Rank, _Domain]]:
+        domains: dict[tuple[object, ...], _Domain] = {}
         for place, (tier, host) in enumerate(self._list_hosts()):
             site = host.spec.site
             key = (tier, site.get("zone"), *(site.get(rule.name) for rule in self._groupings))
-            heaps.setdefault(key, []).append((self._score(host), place, host))
+            domains.setdefault(key, []).append((self._score(host), place, host))
             self._tiers[host] = tier
-        for heap in heaps.values():
-            heapq.heapify(heap)
-        return list(heaps.values())
+        for domain in domains.values():
+            heapq.heapify(domain)
+        return sorted((self._rank(domain), domain) for domain in domains.values())
+
+    def _best_domain(self, verdicts: dict[tuple[Constraint, int], bool]) -> _Domain:
+        """Return the best domain in which GROUP_BY allows a task now; empty if there is none."""
+        domains = self._domains
+        closed = []
+        while domains:
+            rank, domain = domains[0]
+            if not domain:
+                heapq.heappop(domains)
+            elif rank != (current := self._rank(domain)):
+                heapq.heapreplace(domains, (current, domain))
+            elif all(self._allows(rule, domain[0][2], verdicts) for rule in self._groupings):
+                break
+            else:
+                closed.append(heapq.heappop(domains))
+
+        best = domains[0][1] if domains else []
+        for entry in closed:
+            heapq.heappush(domains, entry)
+        return best
+
+    def _allows(self, grouping: Constraint, host: Host, verdicts: dict[tuple[Constraint, int], bool]) -> bool:
+        """`verdicts` has the answers so far, which are the same for all values that have equally many tasks."""
+        counts = self.peers.counts[grouping.name]
+        key = grouping, counts[host.spec.site[grouping.name]]
+        if key not in verdicts:
+            verdicts[key] = count_allowed(grouping, host.spec.site, counts) > 0
+            self._lookups += len(counts) // 4
+        return verdicts[key]
 
     def _score(self, host: Host) -> int:
         tasks = self._on_host[host.agent_id]
         return tasks if self._spreads else -tasks
 
-    def _is_open(self, heap: _Heap) -> bool:
-        """Bring the heap's best host to its top, and return whether GROUP_BY allows a task there now."""
-        while heap and heap[0][0] != (score := self._score(heap[0][2])):
-            heapq.heapreplace(heap, (score, *heap[0][1:]))
-        counts = self.peers.counts
-        return bool(heap) and all(
-            count_allowed(rule, heap[0][2].spec.site, counts[rule.name]) > 0 for rule in self._groupings
-        )
-
-    def _rank(self, heap: _Heap) -> tuple[int, ...]:
-        score, place, host = heap[0]
+    def _rank(self, domain: _Domain) -> _Rank:
+        """Bring the domain's best host to its top, and return how good that is."""
+        while domain[0][0] != (score := self._score(domain[0][2])):
+            heapq.heapreplace(domain, (score, *domain[0][1:]))
+        _, place, host = domain[0]
         site = host.spec.site
         in_groups = (self.peers.counts[rule.name][site[rule.name]] for rule in self._groupings)
         in_zone = self._in_zone[site.get("zone")] if self._spreads else 0
+        self._lookups += 4
         return (*in_groups, self._tiers[host], in_zone, score, place)

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from mesos_actor import Demand, Resources
 from mesos_actor.actors.constraints import parse_constraint
 from mesos_actor.actors.master_parts.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling.offers import placement
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.bundle import Attributes
 
@@ -102,3 +103,18 @@ def test_an_offer_has_only_the_ports_of_its_tasks():
 def test_a_bad_constraint_is_quoted_with_a_fix(text):
     with pytest.raises(InvalidInput, match=f"{text}.*write"):
         parse_constraint(text)
+
+
+@pytest.mark.parametrize("constraints", [(), ("hostname:GROUP_BY",)])
+def test_a_large_spread_is_made_in_bounded_runs(constraints, monkeypatch):
+    monkeypatch.setattr(placement, "MAX_RANKING_WORK", 1_000)
+    core = core_with([4] * 200)
+    core.set_demand("f", [Demand("*", TASK, 400, spread=True, key="t", group="t", constraints=constraints)])
+
+    runs = [core.allocate(0, random.Random(0))]
+    while (now_us := core.next_expiry_us()) is not None:
+        runs.append(core.allocate(now_us, random.Random(0)))
+
+    assert max(map(len, runs)) < 120
+    tasks = Counter(offer.agent_id for offers in runs for offer in offers for _ in range(offer.assigned[0][1]))
+    assert list(tasks.values()) == [2] * 200

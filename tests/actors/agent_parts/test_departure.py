@@ -9,6 +9,7 @@ import pytest
 from mesos_actor import Resources, create_volume, reserve
 from mesos_actor.actors.agent_parts.leaving.departure import Departure
 from mesos_actor.actors.master_parts import launches
+from mesos_actor.actors.master_parts.sharing.host_facts import MasterFacts
 from mesos_actor.features.jobs.batch.group import BatchGroup
 from mesos_actor.protocol.messages.checkpoints import HOSTS_QUERY
 from mesos_actor.protocol.messages.containers import KillContainer
@@ -117,6 +118,7 @@ def test_only_the_tasks_that_would_outlast_the_host_wait(clock_offset_s: int) ->
 
 def test_the_master_drops_a_launch_that_does_not_suit_an_ephemeral_host(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(BatchGroup, "_is_too_long_for", lambda *_: False)
+    monkeypatch.setattr(MasterFacts, "windows", lambda *_: ())
     sim = cluster(0)
     add_ephemeral(sim, 3_600)
     submit_three_lengths(sim)

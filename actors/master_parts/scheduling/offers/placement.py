@@ -298,15 +298,21 @@ class Placer:
         return ranking
 
     def _in_tiers(self, job: QueueEntry, pending: PendingDemand, request: ResourceRequest) -> list[tuple[int, Host]]:
-        """Return the hosts for a ranking. Those that were emptied for the job go first, and suspects last."""
+        """Return the hosts for a ranking. Those that were emptied for the job go first. Ephemeral ones go late, so
+        that they can leave, and suspects last."""
         state = self._state
         claimed = {host for host, claim in state.claims.items() if claim.job is job}
         # A service is spread to outlive a host, which a slow one still helps with.
         avoids_suspects = state.facts.has_suspects() and not (job.preferences.is_service and request.demand.spread)
-        return [
-            (-1 if host in claimed else avoids_suspects and state.facts.is_suspect(job, host.agent_id), host)
-            for host in self._best_first(job, pending, self._candidates, [request])
-        ]
+
+        def tier(host: Host) -> int:
+            if host in claimed:
+                return 0
+            if avoids_suspects and state.facts.is_suspect(job, host.agent_id):
+                return 3
+            return 2 if host.agent_id in self._ephemeral else 1
+
+        return [(tier(host), host) for host in self._best_first(job, pending, self._candidates, [request])]
 
     def _count_awaited_hosts(self, job: QueueEntry, request: ResourceRequest) -> int:
         """Count the hosts on offer to others for which a service's spread waits a moment. Otherwise all its instances

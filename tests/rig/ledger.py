@@ -18,6 +18,7 @@ from mesos_actor.simulation.judge.record import (
     Amounts,
     EndedBy,
     JobTrace,
+    Launch,
     Process,
     Record,
     Span,
@@ -177,6 +178,8 @@ def add_lost_launches(record: Record) -> None:
         away = [trouble for trouble in record.troubles if trouble.kind is TroubleKind.AWAY]
         hosts = [trouble.host for trouble in away if trouble.start_s <= time_s <= trouble.end_s]
         record.troubles += (Trouble(TroubleKind.LAUNCH, host, time_s, time_s) for host in hosts)
+        if any(host != process.host for host in hosts):
+            record.launches.append(Launch(process.job_id, f"{instance_of(process.task_id)}.{attempt + 1}", time_s))
 
     record.troubles.sort(key=lambda trouble: trouble.start_s)
 

@@ -269,6 +269,9 @@ def a_launcher_stands_still() -> None:
     sim.run(max(0.0, 2.1 - sim.now_s))
     mine.start()
     sim.until(lambda: mine.ended, 50)
+    holder = sim.add_framework(Holder)  # the tables are compared only now and then, and offers must be out
+    sim.run(20)
+    holder.crash()
     assert "agent_not_ready" in {line["event"] for line in sim.world.logs}
     sim.settle()
 

@@ -258,6 +258,7 @@ def test_an_overfull_volume_admits_cleaners_until_one_adds_to_it(left_mb: int, c
 
     assert (write(sim, db, "again", CREATE.result, left_mb, rlimits=rlimits) is TaskState.FINISHED) is cleaner
     assert (write(sim, db, "write", CREATE.result, left_mb) is TaskState.FINISHED) is writer
+    sim.run(5)  # a host that has refused a launch is not offered for a moment
     do(sim, db, destroy_volume(CREATE.result))
     assert not sim.agents[0].volumes
 

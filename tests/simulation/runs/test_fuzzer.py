@@ -36,7 +36,7 @@ from tests.simulation.workloads import ONE_CPU, One
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [(2, 4, 10, 16, 31, 75), *thorough([range(80)])], ids=str)
+@pytest.mark.parametrize("seeds", [(2, 4, 10, 16, 31, 55, 75), *thorough([range(80)])], ids=str)
 def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: Sequence[int]) -> None:
     seen = swarm.play_seeds(seeds)
 

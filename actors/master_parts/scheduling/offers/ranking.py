@@ -87,7 +87,9 @@ class HostRanking:
         domains: dict[tuple[object, ...], _Domain] = {}
         for place, (tier, host) in enumerate(self._list_hosts()):
             site = host.spec.site
-            key = (tier, site.get("zone"), *(site.get(rule.name) for rule in self._groupings))
+            if any(rule.name not in site for rule in self._groupings):
+                continue  # the hosts are filtered only by the constraints that have been checked
+            key = (tier, site.get("zone"), *(site[rule.name] for rule in self._groupings))
             domains.setdefault(key, []).append((self._score(host), place, host))
             self._tiers[host] = tier
         for domain in domains.values():

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from mesos_actor import Demand, Resources
 from mesos_actor.actors.constraints import parse_constraint
 from mesos_actor.actors.master_parts.scheduling import SchedulerCore
+from mesos_actor.actors.master_parts.scheduling.matching import MatchingHosts
 from mesos_actor.actors.master_parts.scheduling.offers import placement
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.bundle import Attributes
@@ -118,3 +119,9 @@ def test_a_large_spread_is_made_in_bounded_runs(constraints, monkeypatch):
     assert max(map(len, runs)) < 120
     tasks = Counter(offer.agent_id for offers in runs for offer in offers for _ in range(offer.assigned[0][1]))
     assert list(tasks.values()) == [2] * 200
+
+
+def test_a_host_without_the_attribute_of_a_grouping_is_left_out(monkeypatch):
+    monkeypatch.setattr(MatchingHosts, "select", lambda _self, hosts, *_: list(hosts))  # as before their check
+
+    assert shares_of(core_with([4, 4, 4], ["rack:a", "", "rack:b"]), 4, constraints=("rack:GROUP_BY",)) == [2, 0, 2]

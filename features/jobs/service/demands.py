@@ -213,10 +213,11 @@ class ServiceDemands:
         down = (instance for instance in self._watched if not instance.task_id and instance.index in state.members)
         homes = tuple(self._homes[instance.index] for instance in down if instance.index in self._homes)
         ignored = dict.fromkeys([*(instance.task_id for instance in instances), *state.moving, *state.leaving])
-        unseen: dict[TaskId, AgentId] = {}
+        declared: dict[TaskId, AgentId] = {}  # these count where the service says, whatever the leader knows of them
         if version.has_relations:
             ignored |= dict.fromkeys(self._unrelated_tasks(version))
-            unseen = {task_id: agent_id for task_id, agent_id in self._unseen_tasks() if task_id not in ignored}
+            held = chain(self._unseen_tasks(), self._successors_in_place())
+            declared = {task_id: agent_id for task_id, agent_id in held if task_id not in ignored}
 
         return replace(
             demand,
@@ -225,8 +226,8 @@ class ServiceDemands:
             spare=sum(bool(spec.volumes) and instance.index not in self._may_create for instance in instances),
             preferred=tuple(islice(filter(None, chain(rooms, own)), MAX_FEW)),
             group=spec.name if spec.instances > 1 or version.has_relations else "",
-            ignored_tasks=tuple(filter(None, ignored | unseen)),
-            absent_peers=(*homes, *unseen.values()),
+            ignored_tasks=tuple(filter(None, ignored | declared)),
+            absent_peers=(*homes, *declared.values()),
             # An offer that was made without knowing of a volume must not place an instance beside it.
             key=f"{demand.key}/{zlib.crc32(' '.join(homes).encode()):x}" if version.has_relations else demand.key,
         )
@@ -245,6 +246,14 @@ class ServiceDemands:
                 yield successor.task_id
             elif successor is not None and successor.agent_id == instance.agent_id:
                 yield instance.task_id
+
+    def _successors_in_place(self) -> Iterator[tuple[TaskId, AgentId]]:
+        """Yield the successors that count for their slots' tasks on the same host. The leader learns first of the end
+        of such a successor, and must not give away the place in which the slot's task still runs."""
+        for instance in self._watched:
+            successor = instance.successor
+            if successor is not None and successor.task_id and successor.agent_id == instance.agent_id:
+                yield successor.task_id, successor.agent_id
 
     def _unseen_tasks(self) -> Iterator[tuple[TaskId, AgentId]]:
         """Yield the tasks that keep their slots, although the leader may not know of them."""

@@ -89,12 +89,6 @@ def _choose_bundle(available: Resources, wanted: Resources, ports: int, fixed: S
     return bundle
 
 
-def take_from(free: list[Resources], wanted: Resources, ports: int, fixed: Sequence[int], index: int) -> bool:
-    """Subtract one task's resources from `free[index]`. Returns False, and changes nothing, if they do not fit."""
-    bundles, free[index] = fill(free[index], wanted, ports, 1, fixed)
-    return bool(bundles)
-
-
 def times(scalars: Resources, count: int) -> Resources:
     """`count` times a bundle of scalars."""
     return Resources(

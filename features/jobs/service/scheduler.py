@@ -111,9 +111,8 @@ class Service(BuiltInFramework):
         self.labels = {"mesos-actor/kind": "service"}
         if spec.parent:
             self.labels = {**self.labels, PARENT_LABEL: spec.parent}
-        #: The last declared demand, as (version number, missing instances). None: declare it again.
-        self.declared: list[tuple[int, int]] | None = None
-        self._declared_demands: list[Demand] = []
+        #: None: declare them again.
+        self._declared_demands: list[Demand] | None = None
         #: When the first offer was declined since the last change of the demand or of a task; 0 if none was.
         self._declining_since_us = 0
         #: Whether an offer was declined for longer than usual since offers were last revived.
@@ -191,7 +190,7 @@ class Service(BuiltInFramework):
         launched = self.state.doubt_all() | self.probe_task.launched()
         if launched:
             self.reconcile(launched)
-        self.declared = None
+        self._declared_demands = None
         self._declared_capacities = None
         self.volumes.ask_at_us = self.mounts.ask_at_us = self.hosts.ask_at_us = 0
         self._proceed()
@@ -212,7 +211,7 @@ class Service(BuiltInFramework):
                 self._proceed()
         elif self.state.spec.volumes:
             if self.volumes.apply_rows(result):
-                self.declared = None
+                self._declared_demands = None
             self._proceed()
 
     def _cover(self, hosts: dict[AgentId, bool]) -> None:
@@ -278,8 +277,10 @@ class Service(BuiltInFramework):
             self._persist_changes()
             if operations:
                 self.accept(offer, operations=operations)
-                self.declared = None  # the leader takes all that the offer was for as launched
+                self._declared_demands = None  # the leader takes all that the offer was for as launched
             elif self.growing.apply_offer(offer) or assignment.is_outdated(offer):
+                if offer.assigned:  # the last declaration may be lost
+                    self._declared_demands = None
                 self._declare_demand(now_us)  # first, so that the capacity is kept from the moment it comes back
                 self.decline(offer, refuse_s=0)
             elif self.volumes.are_in_use(share):
@@ -310,7 +311,7 @@ class Service(BuiltInFramework):
             task = self.probe_task.place(version, offer) if PROBE in dict(offer.assigned) else None
             if task is not None:
                 self.accept(offer, [task], refuse_s=0)
-                self.declared = None
+                self._declared_demands = None
                 return [other for other in offers if other is not offer]
         return offers
 
@@ -377,7 +378,7 @@ class Service(BuiltInFramework):
     def on_update(self, status: Status) -> None:
         self._declining_since_us = 0
         if self._has_long_refusals:
-            self.declared = None  # a host that was declined may suit now
+            self._declared_demands = None  # a host that was declined may suit now
 
         if not self.probe_task.has_launched(status.task_id):
             self._update_instance(status)
@@ -469,7 +470,7 @@ class Service(BuiltInFramework):
         was_held_back = state.is_proven and state.trial.stopped.startswith(NOTHING_STOPPED)
         if (is_restarting and instance.index not in state.behind) or was_held_back or not state.behind:
             state.make_stale([instance])
-            self.declared = None
+            self._declared_demands = None
             self._wake_by(self._now_us())
 
     def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
@@ -514,7 +515,7 @@ class Service(BuiltInFramework):
             case _:
                 self._change(request)
                 self._set_slow_stop(None)
-                self.declared = None  # declined offers may be useful now
+                self._declared_demands = None  # declined offers may be useful now
                 self.hosts = MatchingHosts()
                 self.refused_versions = RefusedVersions()  # and the operator may have granted a right
                 return None
@@ -699,28 +700,18 @@ class Service(BuiltInFramework):
     def _declare_demand(self, now_us: int) -> bool:
         """Tell the master which offers are needed, if that has changed. Returns whether any are."""
         missing = self.state.missing(now_us)
-        summary = [(group.version.number, len(group.instances)) for group in missing]
         groups = missing or self.state.seeking_capacity()
-        if self.state.spec.volumes or not missing:
-            # Here it matters which instances they are. Their indexes are made negative, to differ from any count.
-            summary += [(group.version.number, -1 - instance.index) for group in groups for instance in group.instances]
-
-        probe = self.probe_task.missing(now_us)
-        if probe is not None:
-            summary.append((probe.number, 0))
-
         wanted = self._demands()
-        pairs = [
-            (wish.demand, wish.constraints) for wish in wanted.wishes(groups, self.refused_versions.paused(now_us))
-        ]
-        if probe is not None:
+        wishes = wanted.wishes(groups, self.refused_versions.paused(now_us))
+        pairs = [(wish.demand, wish.constraints) for wish in wishes]
+        if (probe := self.probe_task.missing(now_us)) is not None:
             pairs.append((Demand(Role(self.spec.role), probe.resources, 1, key=PROBE), probe.constraints))
         demands = with_constraints([*self.growing.demands(), *pairs])
         capacities = wanted.kept_capacity(missing)
         identities = self.volumes.identities.declaration() if self.state.spec.volumes else None
 
         # Offers stop before the demand is withdrawn, because a framework without demand is offered everything.
-        is_new = summary != self.declared or demands != self._declared_demands
+        is_new = demands != self._declared_demands
         if is_new and not demands:
             self.suppress()
         if (is_new and demands) or capacities != self._declared_capacities or identities != self._declared_identities:
@@ -734,7 +725,6 @@ class Service(BuiltInFramework):
         self._declared_demands = demands
         self._declared_capacities = capacities
         self._declared_identities = identities
-        self.declared = summary
         return bool(groups)
 
     def _poll_volumes(self, now_us: int) -> None:

@@ -394,10 +394,7 @@ class SchedulingState:
         return bundle
 
     def _cut_to_quota(self, job: QueueEntry, account: QuotaAccount, bundle: Bundle) -> Bundle | None:
-        """Cut an offer to what the quotas allow the job. A replacement goes before the queue and its plans. Without the
-        claims of higher priorities, a preempted instance would take back the quota that it has just freed, and be
-        preempted again for ever. Other jobs yield only to preemptions that are short of quota, which have victims on a
-        host where they claim nothing.
+        """Cut an offer to what the quotas allow the job beside the claims of others.
 
         Elastic work fills its role's own guarantee before it borrows another. So it may not borrow while a preemption
         counts on that guarantee.
@@ -405,16 +402,42 @@ class SchedulingState:
         if not self.claims:
             return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees)
 
-        on_guarantee = self._claims_on_guarantee(job) if job.borrows_guarantees else []
+        borrows = job.borrows_guarantees and not self._claims_on_guarantee(job)
         with ExitStack() as charges:
-            for claim in dict.fromkeys((*on_guarantee, *self._outranking_claims(job))):
-                if claim.job.account is not None:
-                    claim.job.account.charge(claim.load.vector)
-                    charges.callback(claim.job.account.charge, claim.load.vector, -1)
-            return within_quota(account, bundle, self.kinds, borrows=job.borrows_guarantees and not on_guarantee)
+            for claimed_account, vector in self.claimed_quota(job).items():
+                claimed_account.charge(vector)
+                charges.callback(claimed_account.charge, vector, -1)
+            return within_quota(account, bundle, self.kinds, borrows=borrows)
+
+    def claimed_quota(self, job: QueueEntry) -> dict[QuotaAccount, Vector]:
+        """Return what the job must leave free in each account for the claims of others. Otherwise it could take the
+        quota that the first victims have freed, and the preemption would be repeated for ever.
+
+        A claim counts as far as its host is free, since its victims still consume the rest. Some count whole: see
+        `_outranking_claims` and `_claims_on_guarantee`. A higher priority passes a claim.
+        """
+        on_guarantee = self._claims_on_guarantee(job) if job.borrows_guarantees else []
+        whole = {*on_guarantee, *self._outranking_claims(job)}
+
+        claimed: dict[QuotaAccount, Vector] = {}
+        for host, claim in self.claims.items():
+            account = claim.job.account
+            if claim.job is job or account is None:
+                continue
+            if claim in whole:
+                vector = claim.load.vector
+            elif host in self.open and not (claim.job.borrows_guarantees or self.outranks(job, claim.job)):
+                free = host.free_vector if host.is_plain else host.unreserved_vector()
+                vector = tuple(map(min, claim.load.vector, free))
+            else:
+                continue
+            claimed[account] = tuple(map(add, claimed[account], vector)) if account in claimed else vector
+        return claimed
 
     def _outranking_claims(self, job: QueueEntry) -> list[Claim]:
-        """The claims of higher priorities whose quota the job must leave free."""
+        """The claims of higher priorities whose whole quota the job must leave free: all for a replacement, which goes
+        before the queue and its plans, and else those of preemptions with victims on a host where they claim nothing.
+        """
         if not (self.prioritized or job in self.replacing):
             return []
 

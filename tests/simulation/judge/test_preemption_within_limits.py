@@ -11,7 +11,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.simulation.judge.record import EndedBy
 from mesos_actor.testing import SimCluster, cluster, workload
 from tests.simulation.checks.elastic_scene import Scene
-from tests.simulation.judge.scenes import batch, hosts
+from tests.simulation.judge.scenes import batch, hosts, service
 
 pytestmark = pytest.mark.slow
 
@@ -54,9 +54,9 @@ def test_the_quota_that_early_victims_free_is_kept_until_the_last_has_ended() ->
 def test_preempted_services_do_not_take_the_freed_quota_back(limit: str) -> None:
     sim = cluster(agents=2)
     set_limit(sim, **{limit: 2})
-    service = {"role": "lab", "kill_grace": 5, "constraints": ["hostname==agent0"]}
-    quick = service | {"name": "quick", "command": ["sim-task", "1000", "0"]}
-    slow = service | {"name": "slow", "command": ["sim-task", "1000", "0", "ignores-term"]}
+    common = {"role": "lab", "kill_grace": 5, "constraints": ["hostname==agent0"]}
+    quick = common | {"name": "quick", "command": ["sim-task", "1000", "0"]}
+    slow = common | {"name": "slow", "command": ["sim-task", "1000", "0", "ignores-term"]}
     urgent = workload.sleepers(1, 60, cpus=2, constraints=["hostname==agent1"]) | {"role": "lab", "priority": 2}
     sim.play(workload.RunJob(0, file, "ann") for file in (quick, slow))
     sim.run(15)
@@ -67,6 +67,31 @@ def test_preempted_services_do_not_take_the_freed_quota_back(limit: str) -> None
 
     sim.run(40)
     assert [process.host for process in sim.ledger() if process.works_at(sim.now_s)] == ["agent0", "agent0"]
+
+
+@pytest.mark.parametrize(
+    ("quota", "role"),
+    [
+        (workload.SetQuota(0, "lab", limit_cpus=3), "lab"),
+        (workload.SetQuota(0, "lab", each_user_cpus=3), "lab"),
+        (workload.SetQuota(0, "idle", guarantee_cpus=3), "lab"),
+        (workload.SetQuota(0, "idle", guarantee_cpus=3), "other"),
+    ],
+    ids=["limit", "limit for each user", "idle guarantee", "idle guarantee, another role"],
+)
+def test_a_growing_service_gets_no_quota_that_was_freed_for_a_claim(quota: workload.SetQuota, role: str) -> None:
+    """The host has capacity beside the claim, but the quota has none. No planned start binds a running service."""
+    sim = hosts("cpus:6")
+    slow = batch(2, "slow", 0, role="lab", command=["sim-task", "1000", "0", "ignores-term"], kill_grace=10)
+    sim.play([quota, slow, batch(3, "quick", 1_000, role="lab"), service(5, "web", role=role, instances=2)])
+    sim.play([batch(20, "urgent", 1_000, role="lab", priority=1, cpus=2)])
+    sim.run(100)
+
+    *stopped, web, urgent = sim.ledger()
+    assert [process.ended_by for process in stopped] == [EndedBy.PREEMPTION] * 2
+    assert web.works_at(sim.now_s)
+    assert urgent.amounts["cpus"] == 2_000
+    assert urgent.start_s == pytest.approx(max(process.end_s for process in stopped), abs=1)
 
 
 def test_preemptible_work_above_a_lowered_limit_runs_until_a_colleague_waits() -> None:

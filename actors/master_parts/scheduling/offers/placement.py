@@ -370,7 +370,10 @@ class Placer:
         kinds = self._state.kinds
         peers = [counted and counted.copy() for counted in self._peers_of(job, pending)]
         attempt = _Attempt(job, pending, pending.missing_counts, peers, kinds.zero, shares=shares)
-        attempt.account = TrialQuotas(kinds.zero).account_of(job)
+        quotas = TrialQuotas(kinds.zero)
+        attempt.account = quotas.account_of(job)
+        for account, claimed in self._state.claimed_quota(job).items():
+            quotas.copy_of(account).charge(claimed)
 
         parts = []
         for host in hosts:

@@ -527,11 +527,13 @@ def _excuse_by_newcomer(facts: Facts, claimant: JobTrace, victim: Process, from_
 
 
 def _excuse_by_change(facts: Facts, victim: Process, from_s: float) -> Exemption | None:
-    """Whether the host fell sick, or a quota was set, after the victim was chosen and before its capacity was free."""
+    """Whether the host fell sick, or a quota was set, after the victim was chosen and before the capacity was free."""
     sicknesses = (sickness for sickness in facts.record.sicknesses if sickness.host == victim.host)
     if any(from_s - sickness.notice_s < sickness.start_s <= victim.end_s for sickness in sicknesses):
         return Exemption.SICK_HOST
-    is_new = any(from_s < request.done_s and request.sent_s <= victim.end_s for request in facts.record.quotas)
+    fellows = (process for process in facts.record.processes if _is_fellow_victim(process, victim))
+    free_s = max([victim.end_s, *(process.end_s for process in fellows)])
+    is_new = any(from_s < request.done_s and request.sent_s <= free_s for request in facts.record.quotas)
     return Exemption.QUOTA_HAS_CHANGED if is_new else None
 
 

@@ -267,9 +267,8 @@ class Service(BuiltInFramework):
             share = assignment.share_of(offer)
             if share and (self.state.wanted.has_relations or offer.attributes.get("zone") is not None):
                 self.state.sites.note(offer)
-            if (
-                share and not missing
-            ):  # a `stop-first` instance on a draining agent would fit here, so it may be stopped
+            if share and not missing:
+                # A `stop-first` instance on a draining agent would fit here, so it may be stopped.
                 self.state.note_capacity(share[0].instances[0], offer.agent_id)
                 share = []
 

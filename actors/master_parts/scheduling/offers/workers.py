@@ -55,9 +55,16 @@ def divide(
         rest -= resources
         if resources and demand.for_workers in known:
             workers = known[demand.for_workers]
-            # A service that has no instance declares one demand, for all of them.
-            counts = [] if workers.pending is None else [count] + [0] * (len(workers.pending.demands) - 1)
-            yield workers, HostAllocation(part.host, (resources, vector), counts)
+            yield workers, HostAllocation(part.host, (resources, vector), _counts_for(workers, count))
 
     if rest and any(own_counts):
         yield driver, HostAllocation(part.host, (rest, state.kinds.vector(rest)), own_counts)
+
+
+def _counts_for(workers: QueueEntry, count: int) -> list[int]:
+    """Assign `count` tasks to the workers' first demand. A service without instances has only that one."""
+    if workers.pending is None:
+        return []
+    counts = [0] * len(workers.pending.demands)
+    counts[0] = count
+    return counts

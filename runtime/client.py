@@ -114,6 +114,7 @@ class Client:
         keys: Keys | None,
         timeout_s: float = 5.0,
         channel: Callable[[KnownMasters, Keys | None, Report], Channel] | None = None,
+        leader: Address | None = None,
     ) -> None:
         if not masters:
             raise InvalidInput("masters: none given; name at least one as HOST:PORT")
@@ -133,7 +134,7 @@ class Client:
         """Why an answer so far may lack rows; the user has been told."""
         self._waiting_text = f"waiting for a leading master at {', '.join(map(name_of, masters))}"
         #: The last known leader.
-        self._leader = self.masters[0]
+        self._leader = leader or self.masters[0]
         #: The transport's latest report, used to explain a timeout.
         self._reported = ""
         #: The masters that do not lead and have answered during the latest search, which is still unsuccessful, and the
@@ -154,10 +155,15 @@ class Client:
 
     async def __aexit__(self, kind: object, *_: object) -> None:
         try:
-            if kind is None and self._has_met_leader:
-                await self.renew_keys()
+            if kind is None:
+                await self.finish()
         finally:
             await self._channel.close()
+
+    async def finish(self) -> None:
+        """Do what is due after the client's work has succeeded. The channel stays open."""
+        if self._has_met_leader:
+            await self.renew_keys()
 
     @property
     def keys(self) -> Keys | None:

@@ -1,13 +1,13 @@
 """`Connection`: a program's access to a cluster, with blocking requests for scripts and the command line.
 
-Importing this module is cheap: the client is loaded at the first request.
+Importing this module is cheap: the client is loaded at the first request. Requests share the process's
+connections (channels/kept.py).
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import sys
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, overload
 
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.hosts import HostRow
     from mesos_actor.protocol.rows.jobs import JobRow
     from mesos_actor.protocol.rows.tasks import TaskRow
+    from mesos_actor.runtime.channels import Channel, Report
+    from mesos_actor.runtime.channels.blocking import BlockingChannel
     from mesos_actor.runtime.client import Client, Match
 
 T = TypeVar("T")
@@ -66,30 +68,55 @@ class Connection(NamedTuple):
 
         return chosen_by(options)
 
-    def client(self, is_blocking: bool = False) -> Client:
-        """Return a new client, for use in `async with`; see `ask` for `is_blocking`."""
-        from mesos_actor.runtime.channels.blocking import BlockingChannel
+    def client(self) -> Client:
+        """Return a new client with connections of its own, for use in `async with`."""
         from mesos_actor.runtime.client import Client
         from mesos_actor.runtime.credentials import credentials
 
         masters, keys = credentials(self.masters, self.key_dir, self.insecure)
-        client = Client(masters, keys, self.timeout_s, BlockingChannel if is_blocking else None)
+        client = Client(masters, keys, self.timeout_s)
         client.failover_timeout_s = self.failover_timeout_s
         return client
 
     def call(self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Return the result of `ask(client)`, which runs in an asyncio loop of its own."""
-        import asyncio
-
-        with self._suggesting():
-            return _outside_loop(lambda: asyncio.run(_connected(self.client(), ask)))
+        return self._with_channel(lambda channel: channel.run(lambda looped: self._answer(ask, channel, looped)))
 
     def ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Like `call`, but starts much faster, because it has no loop. So `ask` may await only the client's methods."""
         from mesos_actor.runtime.channels.blocking import complete
 
+        return self._with_channel(lambda channel: complete(self._answer(ask, channel, channel)))
+
+    def _with_channel(self, work: Callable[[BlockingChannel], T]) -> T:
+        from mesos_actor.runtime.channels.blocking import outside_loop
+        from mesos_actor.runtime.channels.kept import borrowed
+        from mesos_actor.runtime.credentials import credentials
+
+        def borrow() -> T:
+            # The keys and the context are read each time, so a long-lived program follows their changes.
+            with borrowed(*credentials(self.masters, self.key_dir, self.insecure)) as channel:
+                return work(channel)
+
         with self._suggesting():
-            return _outside_loop(lambda: complete(_connected(self.client(is_blocking=True), ask)))
+            return outside_loop(borrow)
+
+    async def _answer(self, ask: Callable[[Client], Awaitable[T]], kept: BlockingChannel, channel: Channel) -> T:
+        """Run `ask` with a new client, so that only the links and the known leader outlast a request."""
+        from mesos_actor.runtime.client import Client
+
+        def attach(_masters: object, _keys: object, report: Report) -> Channel:
+            kept.report = report
+            return channel
+
+        client = Client(kept.masters, channel.keys, self.timeout_s, attach, kept.leader)
+        client.failover_timeout_s = self.failover_timeout_s
+        try:
+            result = await ask(client)
+        finally:
+            kept.leader = client.known_leader
+        await client.finish()
+        return result
 
     @overload
     def query(self, what: Literal["frameworks"], match: Match = None) -> list[JobRow]: ...
@@ -116,34 +143,3 @@ class Connection(NamedTuple):
     def request(self, message: ChangeRequest) -> OperationResult:
         """Run an operation and return its result; see `Client.request`."""
         return self.ask(lambda client: client.request(message))
-
-
-def _is_in_loop() -> bool:
-    if "asyncio" not in sys.modules:
-        return False
-    import asyncio
-
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return False
-    return True
-
-
-def _outside_loop(work: Callable[[], T]) -> T:
-    """Return `work()`, which may start an event loop. A notebook runs one already, and a thread can have only one."""
-    if not _is_in_loop():
-        return work()
-    from concurrent.futures import ThreadPoolExecutor
-    from contextvars import copy_context
-
-    thread = ThreadPoolExecutor(1, "mesos-actor-request")
-    try:
-        return thread.submit(copy_context().run, work).result()
-    finally:
-        thread.shutdown(wait=False)  # an interrupt returns at once, and the request ends in the background
-
-
-async def _connected(client: Client, ask: Callable[[Client], Awaitable[T]]) -> T:
-    async with client:
-        return await ask(client)

@@ -96,6 +96,14 @@ def _own_home(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPath
     monkeypatch.setenv(OFF_VARIABLE, "1")  # a test takes the path through a resident process only if it asks for that
 
 
+@pytest.fixture(autouse=True)
+def _own_connections() -> Iterator[None]:
+    """A test inherits no connection, whose port may belong to another cluster by then."""
+    yield
+    if kept := sys.modules.get("mesos_actor.runtime.channels.kept"):
+        kept.close_idle()
+
+
 @pytest.fixture(autouse=True, scope="session")
 def _no_resident_is_left(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """A cluster ends its own. This is for tests that make up their commands' environment."""

@@ -11,7 +11,8 @@ import contextlib
 import os
 import sys
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine, Mapping
+from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import zmq
@@ -31,6 +32,8 @@ from mesos_actor.transport.zmq_context import close_context
 if TYPE_CHECKING:
     import asyncio
 
+    from mesos_actor.runtime.channels.looped import LoopedChannel
+
 T = TypeVar("T")
 
 CONNECT_S = 0.25
@@ -39,6 +42,10 @@ SILENT_S = 5.0
 """The time without a due answer, even to a ping, after which the network may have changed under a connection."""
 FRESH_KEYS_S = 1.0
 """The age from which the channel checks for changed keys before each request."""
+CATCH_UP_S = 0.001
+"""How long a loop that has stood still runs in order to notice the links that have ended meanwhile."""
+
+_GOOD_EVENTS = (zmq.EVENT_CONNECTED, zmq.EVENT_HANDSHAKE_SUCCEEDED)
 
 _troubled: set[Node] = set()
 """The masters for which this process has needed the full transport. They get it at once the next time."""
@@ -55,6 +62,31 @@ def complete(work: Coroutine[Any, Any, T]) -> T:
     raise InternalError("a blocking request has awaited asyncio; use Connection.call for it")
 
 
+def _is_in_loop() -> bool:
+    if "asyncio" not in sys.modules:
+        return False
+    import asyncio
+
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+def outside_loop(work: Callable[[], T]) -> T:
+    """Return `work()`, which may start an event loop. A notebook runs one already, and a thread can have only one."""
+    if not _is_in_loop():
+        return work()
+    from concurrent.futures import ThreadPoolExecutor
+
+    thread = ThreadPoolExecutor(1, "mesos-actor-request")
+    try:
+        return thread.submit(copy_context().run, work).result()
+    finally:
+        thread.shutdown(wait=False)  # an interrupt returns at once, and the request ends in the background
+
+
 class _Trouble(Exception):
     """The exception that makes a blocking channel switch to the full transport."""
 
@@ -66,7 +98,7 @@ def _run(runner: asyncio.Runner, work: Coroutine[Any, Any, T]) -> T:
     from asyncio import CancelledError
 
     try:
-        return runner.run(work)
+        return runner.run(work, context=copy_context())
     except CancelledError:
         raise KeyboardInterrupt from None
 
@@ -76,18 +108,49 @@ class BlockingChannel:
     `complete`.
     """
 
-    def __init__(self, masters: KnownMasters, keys: Keys | None, report: Report) -> None:
-        self._masters = masters
-        self._report = report
+    def __init__(self, masters: KnownMasters, keys: Keys | None) -> None:
+        self.masters = masters
+        self.report: Report = lambda _event, _fields: None
+        """Receives the transport's events, for the client that uses the channel now."""
+        self.leader: Address | None = None
+        """The master that the next client asks first."""
         self._ring: KeyRing | None = None
         if keys is not None:
-            self._ring = KeyRing(keys, lambda error: report("keys_unusable", {"error": str(error)}))
+            self._ring = KeyRing(keys, lambda error: self._report("keys_unusable", {"error": str(error)}))
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._links: dict[Node, _Link] = {}
         self._unanswered = UnansweredRequests()
         self._list_changes = 0
         self._keys_due_s = time.monotonic() + FRESH_KEYS_S
-        self._full: tuple[asyncio.Runner, Channel] | None = None
+        self._full: tuple[asyncio.Runner, LoopedChannel] | None = None
+        self._lost_links = 0
+
+    def _report(self, event: str, fields: Mapping[str, object]) -> None:
+        self.report(event, fields)
+
+    def run(self, work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
+        """Return the result of a coroutine that needs an asyncio loop. It gets the full transport, which then also
+        carries the later requests."""
+        self._full = self._full or self._hand_over()
+        runner, channel = self._full
+        return runner.run(work(channel), context=copy_context())
+
+    def park(self) -> bool:
+        """Prepare for a time without requests. Returns False if work was left behind, which only `close` ends."""
+        if self._full is None:
+            return True
+        import asyncio
+
+        runner, channel = self._full
+        self._lost_links = channel.lost_links
+        return not asyncio.all_tasks(runner.get_loop())
+
+    def is_intact(self) -> bool:
+        """Whether no link has ended since `park`."""
+        if self._full is None:
+            return all(link.is_intact() for link in self._links.values())
+        complete(self.sleep(CATCH_UP_S))
+        return self._full[1].lost_links == self._lost_links
 
     @property
     def keys(self) -> Keys | None:
@@ -127,21 +190,21 @@ class BlockingChannel:
                 return self._ask_directly(to, message, operation_id, time.monotonic() + timeout_s)
             except (_Trouble, PeerError, zmq.ZMQError):
                 link = self._links.get(node_of(to))
-                self._full = self._hand_over(node_of(to))
+                if len(_troubled) < MAX_ADDRESSES:
+                    _troubled.add(node_of(to))
+                self._full = self._hand_over()
                 if link is not None and link.is_up:
                     return None  # as for any lost link: the caller decides whom to ask again
         return _run(self._full[0], self._full[1].ask(to, message, operation_id, timeout_s))
 
-    def _hand_over(self, node: Node) -> tuple[asyncio.Runner, Channel]:
+    def _hand_over(self) -> tuple[asyncio.Runner, LoopedChannel]:
         import asyncio
 
         from mesos_actor.runtime.channels.looped import LoopedChannel
 
-        if len(_troubled) < MAX_ADDRESSES:
-            _troubled.add(node)
         close_context(self._context)
-        runner = asyncio.Runner()
-        channel = LoopedChannel(self._masters, self.keys, self._report)
+        runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)  # not the thread's loop: threads take turns
+        channel = LoopedChannel(self.masters, self.keys, self._report)
         runner.run(channel.open())
         return runner, channel
 
@@ -171,7 +234,7 @@ class BlockingChannel:
                 if isinstance(listed, MasterList) and listed.changes > self._list_changes:
                     self._list_changes = listed.changes
                     with contextlib.suppress(MesosActorError):  # it cannot be stored, but serves this process
-                        self._masters.learn_names(listed.names, listed.removed)
+                        self.masters.learn_names(listed.names, listed.removed)
             found = None
             for answer in answers:
                 # A peer that could not decode the request refuses without an operation id.
@@ -218,6 +281,16 @@ class _Link:
         self._sequence += 1
         self._socket.send(batch.frame(self._name, self._epoch, self._sequence), zmq.NOBLOCK)
 
+    def is_intact(self) -> bool:
+        """Whether the connection still stands, as far as this host knows."""
+        while self._events.poll(0):
+            if self._next_event() not in _GOOD_EVENTS:
+                return False
+        return True
+
+    def _next_event(self) -> int:
+        return int.from_bytes(self._events.recv_multipart()[0][:2], sys.byteorder)
+
     def receive(self, deadline_s: float) -> list[Message]:
         """Return the messages of the next frame that has any; none at the deadline."""
         began_s = time.monotonic()
@@ -235,8 +308,8 @@ class _Link:
                 if frame.envelopes:
                     return [envelope.message for envelope in frame.envelopes]
             elif ready:
-                event = int.from_bytes(self._events.recv_multipart()[0][:2], sys.byteorder)
-                if event not in (zmq.EVENT_CONNECTED, zmq.EVENT_HANDSHAKE_SUCCEEDED):
+                event = self._next_event()
+                if event not in _GOOD_EVENTS:
                     raise _Trouble
                 self._is_connected = True
                 self.is_up = self.is_up or event == zmq.EVENT_HANDSHAKE_SUCCEEDED

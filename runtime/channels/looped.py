@@ -94,6 +94,11 @@ class LoopedChannel:
     def keys(self) -> Keys | None:
         return self._transport.keys
 
+    @property
+    def lost_links(self) -> int:
+        """How many links have ended so far."""
+        return self._answers.lost_links
+
     async def open(self) -> None:
         await self._runtime.start()
 
@@ -152,6 +157,7 @@ class _Answers:
         self._waiting: dict[OperationId, tuple[Node, asyncio.Future[Message | None]]] = {}
         self._unanswered = UnansweredRequests()
         self._outlet: Outlet | None = None
+        self.lost_links = 0
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -199,6 +205,7 @@ class _Answers:
 
     def on_link_lost(self, node: Node) -> None:
         """End the pending requests to `node`, which will get no answer. See ports.LinkListener."""
+        self.lost_links += 1
         self._unanswered.forget_link(node)
         for there, future in self._waiting.values():
             if there == node and not future.done():

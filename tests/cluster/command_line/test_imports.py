@@ -18,7 +18,7 @@ PROGRAM = (
 NEVER = {"pydantic", "rich", "psutil", "tarfile", "tomllib", "mesos_actor.protocol.messages.registry"}
 NEVER |= {"mesos_actor.apps.cli.guidance", "mesos_actor.apps.cli.submission.apply"}
 ONLY_FOR_RUN = {"asyncio", "logging", "sqlite3", "hashlib", "mesos_actor.runtime.loop", "mesos_actor.actors.actor"}
-MOST_OF_OURS = {"status": 60, "jobs": 73, "tasks": 70, "wait": 85, "submit": 135, "run": 215}
+MOST_OF_OURS = {"status": 61, "jobs": 74, "tasks": 71, "wait": 86, "submit": 136, "run": 216}
 FRONT = {f"mesos_actor.apps.resident{module}" for module in ("", ".front", ".address", ".peers", ".request")}
 """What every command loads to look for a resident process."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import io
 import shlex
@@ -195,13 +196,14 @@ def type_command(sim: SimCluster, line: str, principal: str = "ann") -> Typed:
     leader = sim.leading_host()
     assert leader is not None
 
-    def connect(*_: object, **__: object) -> Client:
-        return Client([leader.address], None, 600, lambda *_: _SimChannel(sim, principal, cost))
+    def answer(_connection: Connection, ask: Any) -> Any:
+        return asyncio.run(ask(Client([leader.address], None, 600, lambda *_: _SimChannel(sim, principal, cost))))
 
     now = datetime.fromtimestamp(sim.world.now_us / 1e6)
     output = io.TextIOWrapper(io.BytesIO(), write_through=True)
     with pytest.MonkeyPatch.context() as patch, contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
-        patch.setattr(Connection, "client", connect)
+        patch.setattr(Connection, "ask", answer)
+        patch.setattr(Connection, "call", answer)
         patch.setattr(progress._line, "told", None)  # a new process has told nothing yet
         for module in (ended, sacct):
             patch.setattr(module, "time", SimpleNamespace(time=now.timestamp))

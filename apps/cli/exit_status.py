@@ -37,7 +37,7 @@ MEANINGS = {
     Exit.CRITICAL: "`status`: there is a critical problem",
     Exit.AWAY: "the cluster is unavailable: no master answered in time, or no master leads; the command may work later",
     Exit.OUTPUT_LOST: "`run`, `wait`: the work has finished, but a part of its output could not be brought here",
-    Exit.NOT_YET: "`wait --for`: the time is over, and the work still runs",
+    Exit.NOT_YET: "`wait --for`: the time is over, and the work still runs. `apply`: the rest waits for a canary",
     Exit.OUT_OF_TIME: "`run`: the task went past its `--time-limit` and was ended",
     Exit.NO_STATUS: (
         "`run`: the task could not start, or ended with 0 only because it was told to end. `exec`, ssh: the cluster "

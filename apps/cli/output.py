@@ -68,9 +68,9 @@ def note(text: str) -> None:
     complain(text and printable(" ".join(text.splitlines())))
 
 
-def print_applied(applied: Applied) -> None:
-    """Tell a person what was done with a definition. For a job, a pipe gets only its number."""
-    if "number" in applied and not sys.stdout.isatty():
+def print_applied(applied: Applied, *, is_for_log: bool = False) -> None:
+    """Tell a person what was done with a definition. For a job, a pipe gets only its number, unless `is_for_log`."""
+    if "number" in applied and not is_for_log and not sys.stdout.isatty():
         print(applied["number"], flush=True)
         return
     for line in applied["lines"]:

@@ -10,7 +10,7 @@ from typing import Annotated
 from typer import Argument, Option
 
 from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, OfJob, Subcommands, whole
-from mesos_actor.apps.cli.output import Column, Row, note, print_applied, print_rows, printable
+from mesos_actor.apps.cli.output import Column, Row, note, print_rows, printable
 from mesos_actor.apps.terminal.cells import Quantity
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.features.job_client.shell import jobs
@@ -21,6 +21,7 @@ from mesos_actor.features.job_client.shell.submitting.rollouts import (
     rollback_text,
     tell_if_scaled_to_zero,
     the_service,
+    wait_until_removed,
     wait_until_updated,
     why_blocked,
 )
@@ -55,7 +56,7 @@ Name = Annotated[str, Argument(help="The service's name or number.")]
 Wait = Annotated[
     bool,
     Option(
-        "--wait", help="Wait until every instance runs the new version; exit with 1 if that version does not come up."
+        "--wait", help="Wait until every instance is healthy and the old ones have ended; exit with 1 if that fails."
     ),
 ]
 
@@ -84,11 +85,11 @@ def apply(
       cpus = 0.5
       ports = 1
     """
-    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
-    from mesos_actor.features.job_client.shell.submitting.services import apply_services
+    from mesos_actor.apps.cli.submission.apply import apply_as
+    from mesos_actor.features.job_client.file_kinds import FileKind
+    from mesos_actor.features.job_client.shell.submitting.applying import Options
 
-    for applied in apply_services(cluster, JobFile(file), role, wait=wait, dry_run=dry_run):
-        print_applied(applied)
+    apply_as(FileKind.SERVICE, cluster, file, Options(role, wait, dry_run))
 
 
 @listing
@@ -156,17 +157,21 @@ def _update(row: Row) -> str:
 def scale(
     name: Name,
     instances: Annotated[int, Argument(help="How many instances.", parser=whole(0))],
+    wait: Wait = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Change the number of a service's instances. Running instances are not replaced."""
     job = the_service(cluster, name)
-    instruct_service(cluster, job, instructions.Scale(instances))
-    print(printable(f"{job['name']}: {instances} wanted"))
+    shown = instruct_service(cluster, job, instructions.Scale(instances))
+    print(printable(f"{job['name']}: {instances} wanted"), flush=True)
+    if wait:
+        _await_change(cluster, shown)
 
 
 def retire(
     task: Annotated[str, Argument(metavar="INSTANCE", help="An instance, such as web.2, or its task's id.")],
     job: OfJob = "",
+    wait: Wait = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Stop one chosen instance gracefully, and lower the service's number of instances by one."""
@@ -178,7 +183,9 @@ def retire(
     if service_name == str(found["number"]):
         task = found["name"] + task.removeprefix(service_name)
     shown = instruct_service(cluster, found, instructions.Retire(task))
-    print(printable(f"{shown['name']}: {task} retires; {shown['instances']} wanted"))
+    print(printable(f"{shown['name']}: {task} retires; {shown['instances']} wanted"), flush=True)
+    if wait:
+        _await_change(cluster, shown)
 
 
 def restart(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
@@ -240,17 +247,25 @@ def _change(cluster: Connection, name: str, instruction: instructions.AnyInstruc
     print(f"{name}: {instruction.verb()}, to run version {shown['version']}", flush=True)
     tell_if_scaled_to_zero(name, shown)
     if wait:
-        wait_until_updated(cluster, name, WantedVersion(shown["framework_id"], shown["version"]))
+        _await_change(cluster, shown)
+
+
+def _await_change(cluster: Connection, shown: Row) -> None:
+    wait_until_updated(cluster, shown["name"], WantedVersion(shown["framework_id"], shown["version"]))
 
 
 def remove(
     names: Annotated[list[str], Argument(metavar="NAME...", help="The services' names.")],
+    wait: Annotated[bool, Option("--wait", help="Wait until all their instances have ended.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """End services and all their instances. Their volumes stay until `volume destroy`."""
-    for name, found in {name: the_service(cluster, name) for name in names}.items():
+    services = {name: the_service(cluster, name) for name in names}
+    for name, found in services.items():
         instruct_service(cluster, found, instructions.Remove())
-        print(f"{name}: being removed")
+        print(f"{name}: being removed", flush=True)
+    for found in services.values() if wait else ():
+        wait_until_removed(cluster, found)
 
 
 def import_file(

@@ -154,14 +154,14 @@ class Applied(TypedDict):
     """What was defined."""
     name: str
     """The name of the job or the pool; empty for the teams."""
-    change: Literal["created", "changed", "unchanged", "planned"]
-    """What has become of the definition; `planned` in a dry run."""
+    change: Literal["created", "changed", "unchanged", "removed", "planned"]
+    """What has become of the definition; `removed` by `--prune`; `planned` in a dry run."""
     lines: list[str]
     """The change for people, with the details."""
     number: NotRequired[int]
-    """The job's number, except in a dry run."""
+    """The job's number, except in a dry run or after a removal."""
     framework_id: NotRequired[str]
-    """The job's id, except in a dry run."""
+    """The job's id, except in a dry run or after a removal."""
     can_start: NotRequired[bool]
     """In the dry run of a batch: whether the hosts could run all its tasks."""
 

@@ -134,7 +134,11 @@ class Secrets(TermPart):
         self, ctx: Context, sender: Address, message: PutSecret | RemoveSecret, path: str, owner: Principal
     ) -> None:
         sealed = self.store.seal(path, message.secret.data) if isinstance(message, PutSecret) else b""
-        command = SetSecret(path, sealed, owner, ctx.now_us)
+
+        # `apply` replaces the instances that are older than their secret, and CI may set the same value each time.
+        known = self.store.records.get(path)
+        is_same_value = known is not None and known.sealed == sealed and not is_passed(path)
+        command = SetSecret(path, sealed, owner, known.since_us if known and is_same_value else ctx.now_us)
         # Without the id, a delayed duplicate could bring back an old value.
         request_id = f"{ctx.principal} secret {message.operation_id}" if message.operation_id else ""
         subject = ("secret", path, sealed, request_id)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 from typer import Argument, Option
 
 from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
-from mesos_actor.apps.cli.output import Column, fail, note, print_applied, print_object, print_rows, printable
+from mesos_actor.apps.cli.output import Column, fail, note, print_object, print_rows, printable
 from mesos_actor.apps.cli.views.columns import resource_columns
 from mesos_actor.apps.terminal.cells import Quantity, duration
 from mesos_actor.apps.terminal.listing import listing
@@ -84,10 +84,11 @@ def apply(
 
     Example: mesos-actor pool apply spot.toml
     """
-    from mesos_actor.features.job_client.shell.submitting.applying import apply_pool
-    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+    from mesos_actor.apps.cli.submission.apply import apply_as
+    from mesos_actor.features.job_client.file_kinds import FileKind
+    from mesos_actor.features.job_client.shell.submitting.applying import Options
 
-    print_applied(apply_pool(cluster, JobFile(file)))
+    apply_as(FileKind.POOL, cluster, file, Options())
 
 
 def _find_pool(cluster: Connection, name: str) -> PoolRow:

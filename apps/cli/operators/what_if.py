@@ -23,7 +23,7 @@ from mesos_actor.apps.daemon.config import read_master_settings
 from mesos_actor.apps.terminal.cells import duration
 from mesos_actor.apps.terminal.style import Style
 from mesos_actor.features.history.shell.export import Columns, exporting
-from mesos_actor.features.job_client.shell.submitting.applying import read_pool_file
+from mesos_actor.features.job_client.shell.submitting.cluster_files import read_pool_file
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.teams.policy_text import parse_amounts, parse_limit_ms, parse_weight
 from mesos_actor.protocol.durations import duration_ms

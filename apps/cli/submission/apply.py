@@ -1,4 +1,4 @@
-"""`mesos-actor apply`, for a file of any kind."""
+"""`mesos-actor apply`, for a file of any kind or a folder."""
 
 from __future__ import annotations
 
@@ -10,33 +10,57 @@ from typer import Argument, Option
 
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, FileRole
-from mesos_actor.apps.cli.output import print_applied
-from mesos_actor.features.job_client.shell.submitting.applying import apply_file, read_source
+from mesos_actor.apps.cli.output import fail, print_applied
+from mesos_actor.features.job_client.file_kinds import FileKind
+from mesos_actor.features.job_client.shell.submitting.applying import (
+    Deployment,
+    HeldBack,
+    Options,
+    deploy,
+    read_deployment,
+)
+from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.connection import Connection
 
 
 def apply(
     file: Annotated[
-        Path, Argument(help="A service, a batch, a cron job, a pool or teams, as TOML or JSON; - reads standard input.")
+        Path,
+        Argument(
+            help="A service, a batch, a cron job, a pool or teams, as TOML or JSON; or a folder of such files; - reads "
+            "standard input."
+        ),
     ],
     wait: Annotated[
         bool,
         Option(
             "--wait",
-            help="For services: return when every instance runs; with status 1 if an instance does not come up.",
+            help="Return when every instance runs, or the batch has finished; with status 1 if that fails. A folder is "
+            "always waited for.",
         ),
     ] = False,
-    dry_run: Annotated[
-        bool, Option("--dry-run", help="For services, batches and teams: only show what would happen.")
+    dry_run: Annotated[bool, Option("--dry-run", help="Only show what would change.")] = False,
+    var: Annotated[
+        list[str] | None, Option(metavar="NAME=VALUE", help="The text for {{ var.NAME }} in the files. Repeatable.")
+    ] = None,
+    prune: Annotated[
+        bool,
+        Option("--prune", help="Remove the services and cron jobs of --role that the folder lacks. Volumes stay."),
     ] = False,
     force: Annotated[
-        bool, Option("--force", help="For teams: go on although members are dropped, or jobs or quotas do not fit.")
+        bool,
+        Option(
+            "--force",
+            help="Go on although teams lose members, or jobs or quotas do not fit; or --prune removes all of a role's "
+            "jobs.",
+        ),
     ] = False,
     role: FileRole = "*",
     as_json: AsJson = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start or change what a file describes; in a pipe, print only the job's number.
+    """Start or change what a file or a folder describes; for a file, a pipe gets only the job's number.
 
     The keys at the top of the file tell its kind: `schedule` a cron job, [[task]] a batch, `max` a pool, [teams.NAME]
     the teams, and `command`, `shell`, `container` or [[service]] a service.
@@ -45,21 +69,49 @@ def apply(
     apply starts a new batch, which runs all of its tasks, even while an earlier batch still runs. `submit` has more
     options for batches, such as --after, and --again for running only what has not finished.
 
+    A folder's files are all checked first, and then applied in the order of their names, each when the one before is
+    ready or has finished. The status is 75 if the rest waits for the promotion of a canary.
+
     \b
     Examples:
       mesos-actor apply count.toml
+      mesos-actor apply jobs/ --role staging --var tag=1.4 --prune
       mesos-actor apply web.toml --wait        with web.toml:
         name = "web"
         instances = 3
         shell = "exec python3 -m http.server $PORT0"
         ports = 1
     """
+    deployment = read_deployment(file, _parse_variables(var or []))
+    _deploy(cluster, deployment, Options(role, wait, dry_run, force, prune), as_json=as_json)
+
+
+def apply_as(kind: FileKind, cluster: Connection, file: Path, options: Options) -> None:
+    """Do what `apply` does, for a command that takes only one kind of file."""
+    _deploy(cluster, Deployment([JobFile(file)], kind=kind), options, as_json=False)
+
+
+def _parse_variables(texts: list[str]) -> dict[str, str]:
+    values: dict[str, str] = {}
+    for text in texts:
+        name, equals, value = text.partition("=")
+        if not (name and equals):
+            raise InvalidInput(f"--var {text}: write NAME=VALUE")
+        if name in values:
+            raise InvalidInput(f"--var {name}: is given twice; leave one out")
+        values[name] = value
+    return values
+
+
+def _deploy(cluster: Connection, deployment: Deployment, options: Options, *, as_json: bool) -> None:
     done = []
     try:
-        for applied in apply_file(cluster, read_source(file), role, wait=wait, dry_run=dry_run, force=force):
+        for applied in deploy(cluster, deployment, options):
             done.append(applied)
             if not as_json:
-                print_applied(applied)
+                print_applied(applied, is_for_log=deployment.is_folder)
+    except HeldBack as error:
+        fail(str(error), Exit.NOT_YET)
     finally:
         if as_json and done:  # a script must learn of the jobs that exist, also if a later step has failed
             print(json.dumps(done, indent=2, sort_keys=True))

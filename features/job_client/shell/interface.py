@@ -18,7 +18,7 @@ from mesos_actor.features.job_client.shell.finding.tasks import JobTarget
 from mesos_actor.features.job_client.shell.outputs.logs import LogReader
 from mesos_actor.features.job_client.shell.outputs.results import copy_from_job
 from mesos_actor.features.job_client.shell.sending.local_files import checked_batch, with_local_files
-from mesos_actor.features.job_client.shell.submitting.applying import apply_file, read_source
+from mesos_actor.features.job_client.shell.submitting.applying import Deployment, Options, deploy, read_deployment
 from mesos_actor.features.job_client.shell.submitting.batches import (
     Conditions,
     Draft,
@@ -26,6 +26,7 @@ from mesos_actor.features.job_client.shell.submitting.batches import (
     start_batch,
     with_conditions,
 )
+from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.job_client.shell.submitting.reruns import draft_of_rerun
 from mesos_actor.features.job_client.shell.waiting import first_look, wait_for_jobs
@@ -141,15 +142,20 @@ class Jobs:
         role: str = "*",
         wait: bool = False,
         force: bool = False,
+        prune: bool = False,
+        variables: Mapping[str, object] | None = None,
         again: Job | int | str | None = None,
     ) -> list[Job]:
-        """Start or change what a file describes, as `mesos-actor apply` does.
+        """Start or change what a file or a folder describes, as `mesos-actor apply` does.
 
         Args:
-            definition: The path of a TOML or JSON file, or its keys: a batch, services, a cron job, a pool or teams.
+            definition: The path of a TOML or JSON file, or its keys: a batch, services, a cron job, a pool or teams. Or
+                the path of a folder of such files, which is always waited for.
             role: The role to use if the definition names none. `*`: your default role.
-            wait: For services: return when every instance runs.
-            force: For teams: go on although members are dropped, or jobs or quotas do not fit.
+            wait: Return when every instance of a service runs, or when a batch has finished.
+            force: Go on although teams lose members, or jobs or quotas do not fit; or `prune` removes all jobs.
+            prune: Remove the services and cron jobs of `role` that the folder lacks. Volumes stay.
+            variables: The value for each `{{ var.NAME }}`.
             again: A batch or a cron job's run that the definition corrects. Only its unfinished instances run.
 
         Returns:
@@ -157,21 +163,49 @@ class Jobs:
 
         Raises:
             InvalidInput: The definition is invalid, or the cluster refuses it.
-            MesosActorError: A service has not come up, or the change of teams needs `force`.
+            MesosActorError: A service has not come up, a batch has failed, the rest waits for a canary, or the change
+                of teams needs `force`.
         """
-        if isinstance(definition, Mapping):
-            source = JobFile(Path("<definition>"), json.dumps(as_parsed(definition)))
-        else:
-            source = read_source(Path(definition))
-
+        deployment = _deployment_of(definition, variables)
         if again is not None:
-            if wait or force:
-                raise InvalidInput("wait and force are not for a rerun; leave them out, and call the job's wait()")
-            draft = self._as_rerun(draft_of_source(self._cluster, source, role, is_rerun=True), again, None)
-            return [_job_of(self._cluster, start_batch(self._cluster, draft))]
+            if wait or force or prune or deployment.is_folder:
+                raise InvalidInput(
+                    "wait and force are not for a rerun, nor are prune and a folder; leave them out, and call the "
+                    "job's wait()"
+                )
+            draft = draft_of_source(self._cluster, deployment.files[0], role, is_rerun=True)
+            return [_job_of(self._cluster, start_batch(self._cluster, self._as_rerun(draft, again, None)))]
 
-        done = apply_file(self._cluster, source, role, wait=wait, dry_run=False, force=force)
+        done = deploy(self._cluster, deployment, Options(role, wait=wait, force=force, prune=prune))
         return [_job_of(self._cluster, applied) for applied in done if "framework_id" in applied]
+
+    @_on_own_cluster
+    def plan(
+        self,
+        definition: str | Path | Mapping[str, object],
+        *,
+        role: str = "*",
+        force: bool = False,
+        prune: bool = False,
+        variables: Mapping[str, object] | None = None,
+    ) -> list[dict[str, Any]]:
+        """Return what `apply` would do, as `mesos-actor apply --dry-run --json` does. Nothing changes.
+
+        Args:
+            definition: A file, its keys or a folder, as for `apply`.
+            role: The role to use if the definition names none. `*`: your default role.
+            force: Plan although `prune` would remove all jobs.
+            prune: Plan the removal of the services and cron jobs of `role` that the folder lacks.
+            variables: The value for each `{{ var.NAME }}`.
+
+        Returns:
+            A dictionary for each definition and each removal, with its `kind`, its `name` and the `lines` of its plan.
+
+        Raises:
+            InvalidInput: The definition is invalid, or the cluster would refuse it.
+        """
+        options = Options(role, dry_run=True, force=force, prune=prune)
+        return [dict(step) for step in deploy(self._cluster, _deployment_of(definition, variables), options)]
 
     def find(self, job: int | str) -> Job:
         """Return a job, live or ended. Among the jobs of one name, your own and the newest come first.
@@ -353,6 +387,17 @@ class Job:
         if str(instance).isdecimal():
             return await resolve(client, f"{self.id}.{instance}")
         return await resolve(client, "" if instance is None else str(instance), self.id)
+
+
+def _deployment_of(definition: str | Path | Mapping[str, object], variables: Mapping[str, object] | None) -> Deployment:
+    values = {name: str(value) for name, value in (variables or {}).items()}
+    if not isinstance(definition, Mapping):
+        return read_deployment(Path(definition), values)
+
+    filled = FileVariables(values)
+    source = JobFile(Path("<definition>"), json.dumps(as_parsed(definition)), filled)
+    filled.refuse_unused("the definition")
+    return Deployment([source])
 
 
 def _job_of(cluster: Connection, applied: Applied) -> Job:

@@ -6,7 +6,7 @@ __lazy_modules__ = ["mesos_actor.protocol"]
 
 import contextlib
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
@@ -64,26 +64,9 @@ def is_in_team(job: JobRow, role: str) -> bool:
     return qualified_name("", job["roles"]) == qualified_name("", [role])
 
 
-def check_name_in_other_roles(cluster: Connection, kind: str, name: str, role: str, *, is_role_chosen: bool) -> None:
-    """Say so if a new job has the name of one in another role. Raises InvalidInput unless the user or the access table
-    has chosen `role`: an operator who applies a team's file would start it again, with all rights."""
-    same_named = [job for job in named(cluster, name) if submitted_kind(job) == kind and job["name"] == name]
-    if not same_named or any(is_in_team(job, role) for job in same_named):
-        return
-
-    other = same_named[0]["roles"][0]
-    if not is_role_chosen:
-        same = 'write role = "*"' if other == "*" else f"add --role {other}"
-        raise InvalidInput(
-            f"role: {name} exists in the role {other!r}; to change that job, {same}, and for a second job, write role "
-            f'= "{role}"'
-        )
-    tell(f"{name} is new in the role {role!r}; the job in {other!r} stays as it is")
-
-
-def owners_job(found: Iterable[JobRow]) -> str:
-    """Return the id of the job among `found` that keeps its owner when this user changes it; empty if there is none."""
-    return next((job["framework_id"] for job in found if not job.get("can_take_over")), "")
+def owners_job(job: JobRow | None) -> str:
+    """Return the id of the job if it keeps its owner when this user changes it; or else an empty text."""
+    return "" if job is None or job.get("can_take_over") else job["framework_id"]
 
 
 def take_over(cluster: Connection, job: JobRow) -> None:
@@ -146,10 +129,17 @@ def created(kind: Literal["batch", "service", "cron"], name: str, framework_id: 
     }
 
 
+def described(kind: str, job: JobRow) -> str:
+    """Return how `apply` speaks of a job: `the service web (3)`."""
+    return f"the {_NOUNS[kind]} {job['name']} ({job['number']})"
+
+
 def changed(kind: Literal["service", "cron"], job: JobRow, before: JsonObject, after: JsonObject) -> Applied:
     """Return the record of what `apply` has done to a job, given its specs before and after."""
-    keys = [key for key in before | after if before.get(key) != after.get(key)]
-    what = f"the {_NOUNS[kind]} {job['name']} ({job['number']})"
+    from mesos_actor.features.jobs.specs.differences import differences, top_keys
+
+    keys = top_keys(differences(before, after))
+    what = described(kind, job)
     return {
         "kind": kind,
         "name": job["name"],

@@ -5,9 +5,8 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from itertools import count, islice
-from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -484,10 +483,11 @@ class DesiredService(ServiceInstances):
                     instance.lost_hosts = ()
                 self._persist(instance)
 
-    def restart(self) -> None:
-        """Replace every task by one of the same version, as in an update. Raises InvalidInput."""
+    def restart(self, task_ids: Iterable[str] = ()) -> None:
+        """Replace these tasks, or else all, by tasks of the same version, as in an update. Raises InvalidInput."""
         self._check_minimum(self.spec)
-        self.make_stale(self.instances.values())
+        chosen = set(task_ids)
+        self.make_stale(instance for instance in self.instances.values() if not chosen or instance.task_id in chosen)
 
     def make_stale(self, instances: Iterable[ServiceInstance]) -> None:
         """Like `restart`, for some slots. If the minimum forbids that, the restart fails at its deadline."""
@@ -510,21 +510,3 @@ class DesiredService(ServiceInstances):
 def _settings_of(instance: ServiceInstance) -> tuple[object, ...]:
     """What a change of the number of instances may change in a slot."""
     return instance.is_skipped, instance.version, instance.failures, instance.not_before_us, instance.room
-
-
-def differences(old: ServiceSpec, new: ServiceSpec) -> list[tuple[str, Any, Any]]:
-    """(key, old value, new value) for each key of a job file that differs. None stands for a key that is not set."""
-    before = dict(_flatten("", msgspec.to_builtins(old)))
-    after = dict(_flatten("", msgspec.to_builtins(new)))
-    return [(key, before.get(key), after.get(key)) for key in before | after if before.get(key) != after.get(key)]
-
-
-def _flatten(key: str, value: Any) -> Iterator[tuple[str, Any]]:
-    if isinstance(value, dict):
-        for name, inner in value.items():
-            yield from _flatten(f"{key}.{name}" if key else name, inner)
-    elif isinstance(value, list | tuple) and value and isinstance(value[0], dict):
-        for number, inner in enumerate(value):
-            yield from _flatten(f"{key}[{number}]", inner)
-    elif value != ():
-        yield key, value

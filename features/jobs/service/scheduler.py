@@ -20,7 +20,6 @@ from mesos_actor.features.jobs.placement import with_unlisted_ports
 from mesos_actor.features.jobs.service.assignment import PROBE, Assignment
 from mesos_actor.features.jobs.service.autoscaler import Autoscaler, Reading
 from mesos_actor.features.jobs.service.demands import ServiceDemands
-from mesos_actor.features.jobs.service.desired import differences
 from mesos_actor.features.jobs.service.growth import GrowingInstances
 from mesos_actor.features.jobs.service.hosts import MatchingHosts
 from mesos_actor.features.jobs.service.image_pulls import POLL_US, PULL, ImagePulls
@@ -34,6 +33,7 @@ from mesos_actor.features.jobs.service.stop_permits import STOPS, StopPermits
 from mesos_actor.features.jobs.service.template_edits import EDIT, TemplateEdits
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.features.jobs.service.volumes import ServiceVolumes
+from mesos_actor.features.jobs.specs.differences import differences
 from mesos_actor.features.jobs.specs.notify import notify_labels
 from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
 from mesos_actor.features.jobs.specs.sidecars import launches
@@ -596,7 +596,7 @@ class Service(BuiltInFramework):
         ]
         return {
             "version": version.number,
-            "changes": differences(state.spec, spec),
+            "changes": differences(msgspec.to_builtins(state.spec), msgspec.to_builtins(spec)),
             "replaces": [instance.task_id for instance in outdated if not state.can_edit(instance, version)],
             "stops": [instance.task_id for instance in occupied if instance.index not in staying],
             "starts": spec.instances - len(staying),
@@ -606,7 +606,7 @@ class Service(BuiltInFramework):
         state = self.state
         previous: ServiceSpec | None = None
         for number, revision in sorted(state.history.items()):
-            changes = differences(previous or revision.spec, revision.spec)
+            changes = differences(msgspec.to_builtins(previous or revision.spec), msgspec.to_builtins(revision.spec))
             yield {
                 "version": number,
                 "current": number == state.version,
@@ -635,7 +635,7 @@ class Service(BuiltInFramework):
             "update": self.state.progress(now_us),
             "moving": list(self.state.moving),
             "stranded": [task.task_id for task in self.state.stranded()],
-            "stopping": len(self.state.leaving),
+            "stopping": len(self.state.leaving) + len(self.state.surplus),
             "slow_stop": self.slow_stop_text(),
             "removing": self.state.removing,
             "refusal": self.refusal,

@@ -12,7 +12,9 @@ import pytest
 from mesos_actor.apps.cli import app
 from mesos_actor.features.job_client.file_kinds import FileKind, kind_of_file
 from mesos_actor.features.job_client.shell import jobs
-from mesos_actor.features.job_client.shell.submitting import applying, batches, cron_jobs, services
+from mesos_actor.features.job_client.shell.submitting import batch_step
+from mesos_actor.features.job_client.shell.submitting.applying import read_deployment
+from mesos_actor.protocol.errors import InvalidInput
 
 BATCH = 'name = "b"\n[[task]]\nname = "t"\nshell = "true"\n'
 FILES = {
@@ -22,33 +24,6 @@ FILES = {
     FileKind.POOL: 'name = "p"\nresources = "cpus:1;mem:9"\nmax = 1\n[commands]\nlaunch = ":"\nterminate = ":"\n',
     FileKind.TEAMS: "[teams.lab]\n",
 }
-FITTING = {
-    FileKind.SERVICE: ("--wait", "--dry-run", "--role=eng"),
-    FileKind.BATCH: ("--dry-run", "--role=eng"),
-    FileKind.CRON_JOB: ("--role=eng",),
-    FileKind.POOL: (),
-    FileKind.TEAMS: ("--dry-run", "--force"),
-}
-
-
-@pytest.fixture
-def applied(monkeypatch: pytest.MonkeyPatch) -> list[tuple[FileKind, list[Any]]]:
-    """Each kind whose code was called, with the values that followed the cluster and the file. None of them runs."""
-    calls: list[tuple[FileKind, list[Any]]] = []
-
-    def recorder(kind: FileKind) -> Any:
-        def record(_cluster: object, _source: object, *values: object, **flags: object) -> object:
-            calls.append((kind, [*values, *flags.values()]))
-            return [] if kind in (FileKind.SERVICE, FileKind.TEAMS) else {"lines": []}
-
-        return record
-
-    monkeypatch.setattr(services, "apply_services", recorder(FileKind.SERVICE))
-    monkeypatch.setattr(batches, "apply_batch", recorder(FileKind.BATCH))
-    monkeypatch.setattr(cron_jobs, "apply_cron_job", recorder(FileKind.CRON_JOB))
-    monkeypatch.setattr(applying, "apply_pool", recorder(FileKind.POOL))
-    monkeypatch.setattr(applying, "apply_team_file", recorder(FileKind.TEAMS))
-    return calls
 
 
 def _apply(monkeypatch: pytest.MonkeyPatch, text: str, *options: str) -> object:
@@ -72,26 +47,82 @@ def test_the_keys_tell_the_kind(text: str, kind: FileKind) -> None:
     assert kind_of_file(tomllib.loads(text)) is kind
 
 
-@pytest.mark.parametrize("kind", FileKind)
-@pytest.mark.parametrize("option", ["--wait", "--dry-run", "--role=eng", "--force"])
-def test_an_option_is_passed_on_or_refused(
-    applied: list[tuple[FileKind, list[Any]]],
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-    kind: FileKind,
-    option: str,
+@pytest.mark.parametrize(
+    ("kind", "options", "said"),
+    [
+        *((kind, "--force", "--force is only for teams") for kind in FileKind if kind is not FileKind.TEAMS),
+        *((kind, "--role=eng", "--role is only for jobs") for kind in (FileKind.POOL, FileKind.TEAMS)),
+        *((kind, "--wait --dry-run", "nothing to wait for") for kind in FileKind),
+        (FileKind.SERVICE, "--prune --role=eng", "--prune is only for a folder"),
+        (FileKind.SERVICE, "--var tag", "write NAME=VALUE"),
+        (FileKind.SERVICE, "--var tag=1 --var tag=2", "--var tag: is given twice"),
+        (FileKind.SERVICE, "--var tga=1", "standard input has no {{ var.tga }}"),
+    ],
+)
+def test_an_option_without_effect_is_refused(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], kind: FileKind, options: str, said: str
 ) -> None:
-    status = _apply(monkeypatch, FILES[kind], option)
+    assert _apply(monkeypatch, FILES[kind], *options.split()) == 2
+    assert said in capsys.readouterr().err
 
-    if option in FITTING[kind]:
-        ((called, values),) = applied
-        assert status == 0
-        assert called == kind
-        assert ("eng" if option == "--role=eng" else True) in values
-    else:
-        assert status == 2
-        assert applied == []
-        assert f"{option.partition('=')[0]} is not for a {kind.value}" in capsys.readouterr().err
+
+@pytest.mark.parametrize(
+    ("files", "options", "said"),
+    [
+        ({"web.yaml": "", ".web.toml": ""}, "--prune --role=eng", "has no job file"),
+        ({"a.toml": FILES[FileKind.SERVICE]}, "--prune", "--prune needs --role"),
+        (dict.fromkeys(("a.toml", "b.toml"), FILES[FileKind.SERVICE]), "", "b.toml: web is also in"),
+        ({"a.toml": FILES[FileKind.SERVICE], "b.toml": BATCH + "shel = 1"}, "", "b.toml:5:"),
+    ],
+)
+def test_a_doubtful_folder_is_refused_before_the_cluster_is_asked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], files: dict[str, str], options: str, said: str
+) -> None:
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+
+    with pytest.raises(SystemExit, match="2"):
+        app.run(["apply", str(tmp_path), *options.split()])
+    assert said in capsys.readouterr().err
+
+
+def _filled(path: Path, line: str, value: str) -> dict[str, Any]:
+    path.write_text(f"name = 'web'\n{line}\n")
+    return read_deployment(path, {"x": value}).files[0].written
+
+
+@pytest.mark.parametrize(
+    ("line", "value", "filled"),
+    [
+        ("role = 'a-{{ var.x }}'", "b'\nuser = 'root", {"role": "a-b'\nuser = 'root"}),
+        ("env.N = '{{var.x}}'", "007", {"env": {"N": "007"}}),
+        ("env.shell = '{{ var.x }}'", "a; b", {"env": {"shell": "a; b"}}),
+        ("env.N = '{{ var.x }}'", "{{ host.ip }}", {"env": {"N": '{{ "{{" }} host.ip }}'}}),
+        ("command = ['echo', '{{ var.x }}']", "a; b", {"command": ["echo", "a; b"]}),
+        ("shell = 'run {{ var.x }} {{ port.0 }}'", "app:1.4", {"shell": "run app:1.4 {{ port.0 }}"}),
+        ("template = [{text = '{{ var.x }}'}]", "{% x", {"template": [{"text": '{{ "{" }}% x'}]}),
+        ("instances = '{{ var.x | int }}'", "3", {"instances": 3}),
+        ("cpus = '{{ var.x | float }}'", "0.5", {"cpus": 0.5}),
+    ],
+)
+def test_a_variable_stays_one_value(tmp_path: Path, line: str, value: str, filled: dict[str, Any]) -> None:
+    assert _filled(tmp_path / "web.toml", line, value) == {"name": "web"} | filled
+
+
+@pytest.mark.parametrize(
+    ("line", "value", "said"),
+    [
+        ("role = '{{ var.y }}'", "", "web.toml:2: role: var.y has no value"),
+        ("shell = 'run {{ var.x }}'", "a; b", "one plain word"),
+        ("command = ['sh', '-c', 'run {{ var.x }}']", "$(b)", "one plain word"),
+        ("instances = '{{ var.x | int }}'", "many", "'many' is no int"),
+        ("cpus = '{{ var.x | float }}'", "nan", "'nan' is no float"),
+        ("role = 'a{{ var.x | int }}'", "1", "only for a key's whole value"),
+    ],
+)
+def test_a_variable_that_does_not_fit_is_refused(tmp_path: Path, line: str, value: str, said: str) -> None:
+    with pytest.raises(InvalidInput, match=said):
+        _filled(tmp_path / "web.toml", line, value)
 
 
 @pytest.mark.parametrize(
@@ -129,9 +160,11 @@ def test_the_examples_are_told_apart() -> None:
 def test_a_batch_starts_anew_and_names_the_one_that_still_runs(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], running_kind: str, is_told: bool
 ) -> None:
-    running = {"name": "b", "framework_id": "c-0007", "labels": {"mesos-actor/kind": running_kind}}
+    running = {"name": "b", "number": 7, "roles": ["*"], "labels": {"mesos-actor/kind": running_kind}}
     monkeypatch.setattr(jobs, "named", lambda *_: [running | {"job": {"kind": running_kind}}])
-    monkeypatch.setattr(batches, "start_batch", lambda _cluster, draft, **_: {"lines": [draft.data["name"]]})
+    monkeypatch.setattr(jobs, "with_role", lambda *_: {"role": "*"})
+    started = {"lines": ["b"], "framework_id": "c-0008"}
+    monkeypatch.setattr(batch_step, "start_batch", lambda *_: started)
 
     assert _apply(monkeypatch, BATCH) == 0
     said = capsys.readouterr()

@@ -18,9 +18,8 @@ from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.services import SERVICES
 from mesos_actor.features.job_client.shell import job_requests, jobs
 from mesos_actor.features.job_client.shell.admitting import advice
-from mesos_actor.features.job_client.shell.submitting import services as service_files
+from mesos_actor.features.job_client.shell.submitting.applying import Options, deploy, read_deployment
 from mesos_actor.features.job_client.shell.submitting.rollouts import why_blocked
-from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.features.teams.shell.access_warnings import SHARED_USER
 from mesos_actor.protocol.errors import MesosActorError, Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
@@ -242,20 +241,19 @@ def test_access_warns_of_teams_without_a_unix_user_of_their_own(
 
 
 def test_apply_says_why_no_instance_will_start(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    spec = service_spec({"name": "web", "shell": "run"})
-    cluster: Any = None
-    job = row(number=7, labels={})
-    monkeypatch.setattr(service_files, "_running", lambda *_: [job])
-    monkeypatch.setattr(
-        jobs, "instruct", lambda *_: updating(behind=0) | {"instances": 0, "spec": {}, "removing": False}
-    )
-    monkeypatch.setattr(jobs, "take_over", lambda *_: None)
+    (tmp_path / "web.toml").write_text('name = "web"\nrole = "ads"\nshell = "run"\n')
+    deployment = read_deployment(tmp_path / "web.toml", {})
+    job = row(number=7, name="web", roles=["ads"], labels={"mesos-actor/kind": "service"})
+    state = updating(behind=0) | {"instances": 0, "spec": {}, "removing": False}
+    monkeypatch.setattr(jobs, "named", lambda *_: [job])
+    monkeypatch.setattr(jobs, "instruct", lambda *_: state)
+    monkeypatch.setattr(advice, "obstacle", lambda *_: "")
 
-    service_files._apply(cluster, spec, {})
+    list(deploy(Connection(), deployment, Options()))
     assert "web is scaled to 0" in caplog.text
 
     job["state"] = "disconnected"
     with pytest.raises(MesosActorError, match="restored backup, run `mesos-actor cancel 7`"):
-        service_files._apply(cluster, spec, {})
+        list(deploy(Connection(), deployment, Options()))

@@ -98,7 +98,7 @@ def _check_variables(table: dict[str, Any], where: str) -> None:
     #: (key, text, whether a shell may read it)
     texts: list[tuple[str, Any, bool]] = [("shell", table.get("shell"), True)]
     if isinstance(words := table.get("command"), list):
-        script = _start_of_script(words)
+        script = start_of_script(words)
         texts += [("command", word, at >= script) for at, word in enumerate(words)]
     if isinstance(env := table.get("env"), dict):
         texts += [(f"env.{name}", value, False) for name, value in env.items()]
@@ -116,13 +116,13 @@ def _check_variables(table: dict[str, Any], where: str) -> None:
 
 def literal_words(words: Sequence[str]) -> list[str]:
     """Return the `command` that gives a program exactly these words."""
-    script = _start_of_script(words)
+    script = start_of_script(words)
     plain = [as_typed(word) for word in words]
     without_shell = [_OF_A_SHELL.sub(lambda found: escaped("$") + found[0][1:], word) for word in plain[:script]]
     return without_shell + plain[script:]
 
 
-def _start_of_script(words: Sequence[Any]) -> int:
+def start_of_script(words: Sequence[Any]) -> int:
     """Return the position of the first word that a shell reads; behind the end if there is none."""
     options = (at for at, word in enumerate(words) if _BEFORE_A_SCRIPT(str(word)) and _has_shell(words[:at]))
     return next(options, len(words)) + 1

@@ -1,126 +1,204 @@
-"""The command `apply` for a file of any kind: hands the file to the code for batches, services, cron jobs, pools or
-teams.
+"""The command `apply`, for a file or a folder of files of any kind.
+
+Each definition is a step (steps.py), and all kinds take one sequence:
+
+1. Read: parse and check every file.
+2. Find the jobs that the definitions change, and those that `prune` removes.
+3. Compare each definition with its job. Up to here, a mistake in any file has changed nothing.
+4. Plan, in a dry run; or else change and wait, file by file.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from mesos_actor.features.job_client.file_kinds import FileKind, kind_of_file
 from mesos_actor.features.job_client.shell.admitting import advice
+from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.hosts import ApplyPool, Pool
-from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.features.job_client.shell.submitting.steps import Step, Survey
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError
+from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.progress import tell
 from mesos_actor.runtime.user_text import name_of, read_argument
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import Applied
 
-
-class UnsupportedOption(NamedTuple):
-    """An option of `apply` that means nothing for one kind of file."""
-
-    kind: FileKind
-    parameter: str
-    next_step: str
+SUFFIXES = (".toml", ".json")
+"""The endings of the names of a folder's job files."""
 
 
-UNSUPPORTED_OPTIONS = (
-    UnsupportedOption(FileKind.BATCH, "wait", "leave it out, and then use: mesos-actor wait JOB"),
-    UnsupportedOption(FileKind.CRON_JOB, "wait", "leave it out, and see its runs with: mesos-actor cron history NAME"),
-    UnsupportedOption(FileKind.CRON_JOB, "dry_run", "leave it out: a file with a mistake changes nothing"),
-    UnsupportedOption(FileKind.POOL, "wait", "leave it out, and see its hosts with: mesos-actor pool show NAME"),
-    UnsupportedOption(
-        FileKind.POOL, "dry_run", "to try the pool on past jobs, use: mesos-actor what-if --history --pool FILE"
-    ),
-    UnsupportedOption(FileKind.POOL, "role", "leave it out: a pool belongs to no role"),
-    UnsupportedOption(FileKind.TEAMS, "wait", "leave it out: the teams change at once"),
-    UnsupportedOption(FileKind.TEAMS, "role", "leave it out: the file names its roles"),
-    *(
-        UnsupportedOption(kind, "force", "leave it out: it is only for teams")
-        for kind in FileKind
-        if kind is not FileKind.TEAMS
-    ),
-)
-"""The options that `apply` refuses for each kind of file, with advice."""
+class HeldBack(MesosActorError):
+    """The error of a deployment that has stopped at a service whose canaries wait for promotion."""
 
 
-def read_source(path: Path) -> JobFile:
+class Options(NamedTuple):
+    """The options of `apply`."""
+
+    role: str = "*"
+    wait: bool = False
+    dry_run: bool = False
+    force: bool = False
+    prune: bool = False
+
+
+class Deployment(NamedTuple):
+    """The parsed files that one `apply` deploys, in their order."""
+
+    files: Sequence[JobFile]
+    is_folder: bool = False
+    kind: FileKind | None = None
+    """The kind of its file, if the command tells that, as `service apply` does."""
+
+
+def read_source(path: Path, variables: FileVariables | None = None) -> JobFile:
     """Read a file of any kind; `-` is standard input. Raises InvalidInput."""
     text = read_argument(path)
     advice.refuse_directives(name_of(path), text.encode())
-    return JobFile(path, text)
+    return JobFile(path, text, variables)
 
 
-def apply_file(
-    cluster: Connection, source: JobFile, role: str, *, wait: bool, dry_run: bool, force: bool
-) -> Iterator[Applied]:
-    """Apply each definition of the file, and yield what was done with it. Raises InvalidInput, Unavailable, and
-    MesosActorError if a service does not come up or the teams need `force`."""
+def read_deployment(path: Path, values: Mapping[str, str]) -> Deployment:
+    """Read a file, or the job files of a folder, with these values for their variables. Raises InvalidInput."""
+    is_folder = str(path) != "-" and path.is_dir()
+    variables = FileVariables(values)
+    files = [read_source(file, variables) for file in (_job_files_in(path) if is_folder else [path])]
+    variables.refuse_unused(name_of(path))
+    return Deployment(files, is_folder)
+
+
+def _job_files_in(folder: Path) -> list[Path]:
+    try:
+        paths = sorted(path for path in folder.iterdir() if path.suffix in SUFFIXES and not path.name.startswith("."))
+    except OSError as error:
+        raise InvalidInput(f"{folder}: {error.strerror}") from None
+    if not paths:
+        raise InvalidInput(f"{folder} has no job file; their names end in {' or '.join(SUFFIXES)}")
+    return paths
+
+
+def deploy(cluster: Connection, deployment: Deployment, options: Options) -> Iterator[Applied]:
+    """Apply each definition, and yield what was done with it before any wait for it.
+
+    Raises:
+        InvalidInput: A definition or an option is refused.
+        HeldBack: Later definitions wait for the promotion of canaries.
+        MesosActorError: A service has not come up, a batch has failed, or the teams need `force`.
+        Unavailable: No master answers.
+    """
+    files = [_read_steps(cluster, source, deployment, options) for source in deployment.files]
+    steps = [step for file in files for step in file]
+    _check_options(deployment, steps, options)
+    _refuse_doubles(deployment, files)
+
+    survey = Survey(cluster, {step.name for step in steps}, lists_all=options.prune)
+    for step in steps:
+        step.find(survey)
+    if deployment.is_folder:
+        _check_order(deployment, files)
+    removals: list[Step] = []
+    if options.prune:
+        from mesos_actor.features.job_client.shell.submitting.pruning import find_removals
+
+        removals = find_removals(cluster, survey, steps, options.role, force=options.force)
+
+    survey.read_states([step.job for step in steps if step.job is not None])
+    for step in steps:
+        step.compare(survey, dry_run=options.dry_run)
+
+    if options.dry_run:
+        for step in (*steps, *removals):
+            yield from step.plan()
+    else:
+        yield from _change([*files, removals], waits=options.wait or deployment.is_folder)
+
+
+def _change(files: Sequence[Sequence[Step]], *, waits: bool) -> Iterator[Applied]:
+    """Change each step once the earlier files and the steps in its `after` are complete."""
+    steps = [step for file in files for step in file]
+    first_of_files = {file[0] for file in files if file}
+    incomplete: dict[str, Step] = {}
+    for place, step in enumerate(steps):
+        names = list(incomplete) if step in first_of_files else [name for name in step.after if name in incomplete]
+        for name in names:
+            if name in step.after:
+                tell(f"{step.name} is applied once {name} is ready")
+            if not incomplete.pop(name).wait():
+                rest = ", ".join(later.name or later.kind for later in steps[place:])
+                raise HeldBack(f"not applied yet: {rest}; promote {name}, and then apply again")
+
+        step.refresh()
+        yield from step.change()
+        incomplete[step.name] = step
+
+    for step in incomplete.values() if waits else ():
+        step.wait()
+
+
+def _read_steps(cluster: Connection, source: JobFile, deployment: Deployment, options: Options) -> Sequence[Step]:
     with source.located():
-        kind = kind_of_file(source.written)
-
-    given = {"role": role != "*", "wait": wait, "dry_run": dry_run, "force": force}
-    for unsupported in UNSUPPORTED_OPTIONS:
-        if unsupported.kind is kind and given[unsupported.parameter]:
-            option = "--" + unsupported.parameter.replace("_", "-")
-            raise InvalidInput(
-                f"{option} is not for a {kind.value}, which {source.name} describes; {unsupported.next_step}"
-            )
+        kind = deployment.kind or kind_of_file(source.written)
 
     # A short command's time is that of its imports, so only the code for this kind is loaded.
     match kind:
         case FileKind.SERVICE:
-            from mesos_actor.features.job_client.shell.submitting.services import apply_services
+            from mesos_actor.features.job_client.shell.submitting.services import service_steps
 
-            yield from apply_services(cluster, source, role, wait=wait, dry_run=dry_run)
+            return service_steps(cluster, source, options.role)
         case FileKind.BATCH:
-            from mesos_actor.features.job_client.shell.submitting.batches import apply_batch
+            from mesos_actor.features.job_client.shell.submitting.batch_step import BatchStep
 
-            yield apply_batch(cluster, source, role, dry_run=dry_run)
+            return [BatchStep(cluster, source, options.role, is_in_folder=deployment.is_folder)]
         case FileKind.CRON_JOB:
-            from mesos_actor.features.job_client.shell.submitting.cron_jobs import apply_cron_job
+            from mesos_actor.features.job_client.shell.submitting.cron_jobs import CronStep
 
-            yield apply_cron_job(cluster, source, role)
+            return [CronStep(cluster, source, options.role)]
         case FileKind.POOL:
-            yield apply_pool(cluster, source)
+            from mesos_actor.features.job_client.shell.submitting.cluster_files import PoolStep
+
+            return [PoolStep(cluster, source)]
         case FileKind.TEAMS:
-            yield from apply_team_file(cluster, source, dry_run=dry_run, force=force)
+            from mesos_actor.features.job_client.shell.submitting.cluster_files import TeamsStep
+
+            return [TeamsStep(cluster, source, force=options.force)]
 
 
-def apply_team_file(cluster: Connection, source: JobFile, *, dry_run: bool, force: bool) -> Iterator[Applied]:
-    """Replace the cluster's teams with those of a file. Raises as `apply_file` does."""
-    from mesos_actor.features.job_client.shell.orphans import find_orphans
-    from mesos_actor.features.teams.shell.teams import apply_teams
-    from mesos_actor.features.teams.team_file import read_teams
-
-    with source.located():
-        teams = read_teams(source.written)
-    yield from apply_teams(cluster, teams, source.name, find_orphans, dry_run=dry_run, force=force)
-
-
-def read_pool_file(source: JobFile) -> Pool:
-    """Return the pool in a file. Raises InvalidInput, with the line."""
-    from mesos_actor.features.pools.spec import read_pool
-
-    with source.located():
-        return read_pool(source.written)
+def _check_options(deployment: Deployment, steps: Sequence[Step], options: Options) -> None:
+    """Raise InvalidInput for an option that would have no effect, or a dangerous one."""
+    kinds = {step.kind for step in steps}
+    if options.wait and options.dry_run:
+        raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
+    if options.force and not (options.prune or "teams" in kinds):
+        raise InvalidInput("--force is only for teams and for --prune; leave it out")
+    if options.role != "*" and kinds <= {"pool", "teams"}:
+        raise InvalidInput("--role is only for jobs: a pool belongs to no role, and teams name theirs; leave it out")
+    if options.prune and not deployment.is_folder:
+        raise InvalidInput("--prune is only for a folder, which names all services and cron jobs of a role")
+    if options.prune and options.role == "*":
+        raise InvalidInput("--prune needs --role, to say whose other services and cron jobs are to be removed")
 
 
-def apply_pool(cluster: Connection, source: JobFile) -> Applied:
-    """Define or change the pool of a file. Raises InvalidInput, Unavailable."""
-    pool = read_pool_file(source)
-    answer = cluster.request(ApplyPool(new_id(), pool)).data.decode()
-    what = f"the pool {pool.name}"
-    done = f"{what} is unchanged" if answer == "unchanged" else f"{answer or 'applied'} {what}"
-    line = f"{done}: {pool.min_hosts} to {pool.max_hosts} hosts of {pool.resources.with_units()}"
+def _refuse_doubles(deployment: Deployment, files: Sequence[Sequence[Step]]) -> None:
+    """Raise InvalidInput if two files define the same thing, because each deployment would change it twice."""
+    first_files: dict[tuple[str, str], JobFile] = {}
+    for source, steps in zip(deployment.files, files, strict=True):
+        for step in steps:
+            first = first_files.setdefault((step.kind, step.name), source)
+            if first is not source and step.kind != "batch":
+                raise InvalidInput(f"{source.name}: {step.name or step.kind} is also in {first.name}; remove one")
 
-    applied: Applied = {"kind": "pool", "name": pool.name, "change": "changed", "lines": [line]}
-    if answer == "created":
-        applied["change"] = "created"
-    elif answer == "unchanged":
-        applied["change"] = "unchanged"
-    return applied
+
+def _check_order(deployment: Deployment, files: Sequence[Sequence[Step]]) -> None:
+    """Raise InvalidInput if a file needs the address of a new service of a later file: it would wait for ever."""
+    new_services: dict[str, JobFile] = {}
+    for source, steps in reversed(list(zip(deployment.files, files, strict=True))):
+        needed = (name for step in steps for name in step.needed_services() if name in new_services)
+        if name := next(needed, ""):
+            raise InvalidInput(
+                f"{source.name} needs the service {name}, but {new_services[name].name} comes later. Files are applied "
+                "in the order of their names, so number them, as in 10-db.toml and 20-api.toml"
+            )
+        new_services |= {step.name: source for step in steps if step.kind == "service" and step.job is None}

@@ -22,7 +22,7 @@ from mesos_actor.features.jobs.specs.dependencies import SAME_INDEX, parse_depen
 from mesos_actor.features.jobs.specs.fields import archives_in
 from mesos_actor.features.jobs.specs.front_ends import BATCH
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
-from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, kind_of
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import id_error, id_number
 from mesos_actor.protocol.passed_variables import left_at_home_note
@@ -152,23 +152,6 @@ def _check_others(cluster: Connection, spec: BatchSpec) -> None:
     for other, _ in spec.others():
         if not cluster.query("frameworks", {"framework_id": other}):
             raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
-
-
-def apply_batch(cluster: Connection, source: JobFile, role: str, *, dry_run: bool) -> Applied:
-    """Start the batch of a file as a new job, as `submit FILE` does. Raises like `start_batch`."""
-    draft = draft_of_source(cluster, source, role)
-
-    # For every other kind of file, a second `apply` changes the job, so a user may expect that of a batch too.
-    name = draft.data["name"]
-    earlier = [job for job in jobs.named(cluster, name) if job["name"] == name and kind_of(job) == "batch"]
-    if earlier:
-        number = id_number(earlier[-1]["framework_id"])
-        tell(
-            f"the batch {name} has not ended as job {number}. apply never changes a batch, but starts "
-            f"another; to end the earlier batch, use: {command('cancel', number)}"
-        )
-
-    return start_batch(cluster, draft, dry_run=dry_run)
 
 
 def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *, dry_run: bool = False) -> Applied:

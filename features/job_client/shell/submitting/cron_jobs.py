@@ -1,18 +1,23 @@
-"""Creates or changes the cron job that a job file describes."""
+"""The step of `apply` for a cron job, and the admission of its runs' reruns."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.admitting import advice
 from mesos_actor.features.job_client.shell.admitting.admission import admit, shapes_of
 from mesos_actor.features.job_client.shell.admitting.image_pins import ImagePins
 from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, label, runs_of
+from mesos_actor.features.job_client.shell.submitting.steps import Step, Survey, refuse_other_role
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import cron_spec
+from mesos_actor.features.jobs.specs.differences import Difference, difference_lines, differences
 from mesos_actor.features.jobs.specs.front_ends import CRON
 from mesos_actor.features.jobs.summary import CRON_LABEL, has_ended
 from mesos_actor.protocol import instructions
@@ -23,36 +28,83 @@ from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
     from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+    from mesos_actor.protocol.rows import JsonObject
     from mesos_actor.protocol.rows.jobs import Applied, JobRow
+
+
+class CronStep(Step):
+    """Creates the cron job of a file, or changes its future runs."""
+
+    kind = "cron"
+
+    def __init__(self, cluster: Connection, source: JobFile, role: str) -> None:
+        with source.located():
+            cron = cron_spec(source.data)
+            CronSchedule(cron.timing.schedule, cron.timing.time_zone)
+        super().__init__(cluster, cron.batch.name)
+        self._written = source.data
+        self._role = role
+        self._pins: ImagePins | None = None
+        #: The keys with the role; after `compare`, as they were admitted.
+        self._data = source.data
+        #: The stored keys before the change; empty if the job is new.
+        self._before: JsonObject = {}
+        self._is_own = False
+        self._changes: list[Difference] = []
+
+    def find(self, survey: Survey) -> None:
+        self._data = survey.with_role(self._written, self._role)
+        role = self._data["role"]
+        self.job = survey.find(self.kind, self.name, role, is_role_chosen="role" in self._written or role != "*")
+
+    def compare(self, survey: Survey, *, dry_run: bool) -> None:
+        spec = cron_spec(self._data).batch
+        if self.job is not None:
+            state = survey.take_state(self.job) or self._instruct(self.job, instructions.Show())
+            self._before = state["spec"]
+            self._is_own = survey.is_own(self.job)
+            refuse_other_role(self.job, spec.role, state["role"])
+
+        self._pins = self._pins or ImagePins(self.cluster, spec.role, lambda: self._before)
+        find_owners_job = partial(jobs.owners_job, self.job)
+        self._data = admit(
+            self.cluster, CRON, self._data, spec, pins=self._pins, find_owners_job=find_owners_job, dry_run=dry_run
+        ).data
+        self._changes = differences(self._before, msgspec.to_builtins(cron_spec(self._data).to_file()))
+        if self._changes:
+            advice.warn(self.cluster, f"a run of {self.name}", spec.role, shapes_of(spec))
+
+    def plan(self) -> Iterator[Applied]:
+        if self.job is None:
+            lines = [f"{self.name}: would be created, with the schedule {self._data['schedule']}"]
+        elif self._changes:
+            lines = [f"{self.name}: its future runs would change", *difference_lines(self._changes)]
+        else:
+            lines = [f"{self.name}: the file is unchanged"]
+        yield self.planned(lines)
+
+    def change(self) -> Iterator[Applied]:
+        if self.job is None:
+            yield jobs.created("cron", self.name, jobs.submit(self.cluster, Submission("cron", self._data)))
+            return
+
+        after = self._before
+        if self._changes or not self._is_own:
+            after = self._instruct(self.job, instructions.Apply(self._data))["spec"]
+            jobs.take_over(self.cluster, self.job)
+        yield jobs.changed("cron", self.job, self._before, after)
+
+    def _instruct(self, job: JobRow, instruction: instructions.AnyInstruction) -> JsonObject:
+        return jobs.instruct(self.cluster, job["framework_id"], instruction)
 
 
 def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> Applied:
     """Create or change the cron job of a file. Raises InvalidInput, Unavailable."""
-    with source.located():
-        cron = cron_spec(source.data)
-        CronSchedule(cron.timing.schedule, cron.timing.time_zone)
-    spec = cron.batch
-
-    data = jobs.with_role(cluster, source.data, role)
-    is_role_chosen = "role" in source.data or data["role"] != spec.role
-    jobs.check_name_in_other_roles(cluster, "cron", spec.name, data["role"], is_role_chosen=is_role_chosen)
-    spec = cron_spec(data).batch
-
-    def find_own() -> list[JobRow]:
-        return [job for job in jobs.cron_jobs(cluster, spec.name) if jobs.is_in_team(job, spec.role)]
-
-    pins = ImagePins(cluster, spec.role, lambda: [shown.get("spec") for shown in jobs.describe(cluster, find_own())])
-    data = admit(cluster, CRON, data, spec, pins=pins, find_owners_job=lambda: jobs.owners_job(find_own())).data
-    advice.warn(cluster, f"a run of {spec.name}", spec.role, shapes_of(spec))
-
-    for job in jobs.cron_jobs(cluster, spec.name):
-        if job["name"] == spec.name and jobs.is_in_team(job, spec.role) and job.get("job", {}).get("complete"):
-            before = jobs.instruct(cluster, job["framework_id"], instructions.Show())
-            after = jobs.instruct(cluster, job["framework_id"], instructions.Apply(data))
-            jobs.take_over(cluster, job)
-            return jobs.changed("cron", job, before["spec"], after["spec"])
-
-    return jobs.created("cron", spec.name, jobs.submit(cluster, Submission("cron", data)))
+    step = CronStep(cluster, source, role)
+    survey = Survey(cluster, [step.name])
+    step.find(survey)
+    step.compare(survey, dry_run=False)
+    return next(step.change())
 
 
 def admit_rerun(cluster: Connection, run: JobRow) -> bool:

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from functools import reduce
 from operator import getitem
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
 from mesos_actor.protocol.errors import InvalidInput
@@ -22,13 +22,16 @@ from mesos_actor.protocol.resources.text import shown
 from mesos_actor.runtime.toml_text import explain_lookalike, parse_toml
 from mesos_actor.runtime.user_text import name_of, read_argument
 
+if TYPE_CHECKING:
+    from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
+
 
 class JobFile:
     """A parsed TOML or JSON job file, which can locate errors by line. `text` is the content of `path` if that was read
     already; `-` is standard input. Raises InvalidInput if the file cannot be parsed.
     """
 
-    def __init__(self, path: Path, text: str | None = None) -> None:
+    def __init__(self, path: Path, text: str | None = None, variables: FileVariables | None = None) -> None:
         self.path = path
         #: What messages call the file.
         self.name = name_of(path)
@@ -43,6 +46,8 @@ class JobFile:
             raise InvalidInput(self._unreadable(error, path.suffix)) from None
         check_nesting(self.written, self.name)
         with self.located():
+            if variables is not None and "var." in self._text:
+                self.written = variables.fill(self.written)
             #: The spec, not yet validated, with the local files that it names.
             self.data = with_local_files(self.written, ".")
 

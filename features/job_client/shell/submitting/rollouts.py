@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -175,27 +176,39 @@ def _tell_of_fetch(cluster: Connection, framework_id: str) -> None:
         tell(f"{task['task_id']} on {task['hostname']}: {task['message']}")
 
 
+def _next_state(cluster: Connection, row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the service's state after a while."""
+    time.sleep(LOOK_AGAIN_S)
+    return instruct_service(cluster, the_service(cluster, row["framework_id"]), instructions.Show(brief=True))
+
+
 def _wait_for_old_instances(cluster: Connection, row: Mapping[str, Any]) -> None:
-    """Wait, for at most `start_within`, until the replaced instances have ended. Tell if one had to be killed."""
-    deadline_s = time.monotonic() + duration_ms(row["spec"]["update"]["start_within"], "start_within") / 1_000
-    while row["stopping"] and time.monotonic() < deadline_s:
-        time.sleep(LOOK_AGAIN_S)
-        row = instruct_service(cluster, the_service(cluster, row["framework_id"]), instructions.Show(brief=True))
+    """Wait until the replaced and surplus instances have ended, and tell if one had to be killed. Raises
+    MesosActorError if that takes `start_within` longer than their graces allow."""
+    spec = row["spec"]
+    limits = (spec["update"]["start_within"], spec["kill_grace"], spec.get("shutdown_delay") or 0)
+    deadline_s = time.monotonic() + sum(duration_ms(limit, "limit") for limit in limits) / 1_000
+    while row["stopping"]:
+        if time.monotonic() > deadline_s:
+            see = command("show", id_number(row["framework_id"]))
+            raise MesosActorError(f"{row['name']}: {row['stopping']} of its old instances have not ended; see: {see}")
+        row = _next_state(cluster, row)
     if row["slow_stop"]:
         tell(row["slow_stop"])
 
 
-def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) -> None:
-    """Return when every instance runs the version and is healthy, or its canaries wait for promotion. Raises
-    MesosActorError when the update has failed, or a new service does not come up."""
+def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) -> bool:
+    """Return True when every instance runs the version and is healthy, and the old ones have ended; or False when its
+    canaries wait for promotion. Raises MesosActorError when the update has failed, or a new service does not come up.
+    """
     framework_id, version = wanted
     told = ""
     last = ""
     since_s = time.monotonic()
     progress_due_s = since_s + PROGRESS_S / 2
     with activity(f"waiting for {name}") as shown:
+        row = instruct_service(cluster, the_service(cluster, framework_id), instructions.Show(brief=True))
         while True:
-            row = instruct_service(cluster, the_service(cluster, framework_id), instructions.Show(brief=True))
             update = row["update"]
             if row["version"] != version:
                 other = f"{name}: version {row['version']} was asked for meanwhile, in place of {version}"
@@ -203,10 +216,10 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
             if _is_up_to_date(row):
                 shown.text = f"{name}: the old instances are stopping"
                 _wait_for_old_instances(cluster, row)
-                return
+                return True
             if update["canaries"] and not update["paused"] and (request := _awaited_request(row)):
                 tell(request)
-                return
+                return False
             current = max(0, min(update["healthy"], row["instances"] - update["behind"]))
             shown.text = f"{name}: {current} of {row['instances']} instances are healthy on version {row['version']}"
             shown.fraction = current / max(1, row["instances"])
@@ -226,4 +239,10 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
             if time.monotonic() >= progress_due_s:
                 progress_due_s = time.monotonic() + PROGRESS_S
                 _tell_of_fetch(cluster, framework_id)
-            time.sleep(LOOK_AGAIN_S)
+            row = _next_state(cluster, row)
+
+
+def wait_until_removed(cluster: Connection, service: JobRow) -> None:
+    """Return when a service that is being removed has ended with all its instances."""
+    with activity(f"{service['name']}: its instances are stopping"):
+        cluster.ask(lambda client: client.wait_for(service["framework_id"], "over", math.inf))

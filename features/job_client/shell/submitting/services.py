@@ -1,17 +1,17 @@
-"""Creates or changes the services that a job file describes."""
+"""The step of `apply` for a service: creates or changes it, and replaces its instances with outdated secrets."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from mesos_actor.actors.master_parts.problems.problem import counted, named
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.admitting import advice
 from mesos_actor.features.job_client.shell.admitting.admission import admit
 from mesos_actor.features.job_client.shell.admitting.image_pins import ImagePins
-from mesos_actor.features.job_client.shell.finding.names import the_only
 from mesos_actor.features.job_client.shell.submitting.rollouts import (
     WantedVersion,
     instruct_service,
@@ -20,11 +20,14 @@ from mesos_actor.features.job_client.shell.submitting.rollouts import (
     wait_until_updated,
 )
 from mesos_actor.features.job_client.shell.submitting.service_file import Definition, located, read_services
+from mesos_actor.features.job_client.shell.submitting.steps import Step, Survey, refuse_other_role, services_named_in
 from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.jobs.specs.differences import difference_lines, differences
 from mesos_actor.features.jobs.specs.front_ends import SERVICE
-from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
+from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.passed_variables import is_passed
 from mesos_actor.protocol.validation.mounts import missing_volume_error
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
@@ -35,113 +38,209 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
-def apply_services(cluster: Connection, source: JobFile, role: str, *, wait: bool, dry_run: bool) -> Iterator[Applied]:
-    """Create or change each service of a file, and yield what was done before any wait for that service."""
-    if wait and dry_run:
-        raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
-    services = [_with_role(cluster, service, role) for service in read_services(source)]
-    for service in services:
-        if not _running(cluster, service.spec):
-            with located(source, service.number):
-                service.spec.check_names()
-
-    # All are admitted first, so that a folder that is too large or a denied tag stops the file before any change.
-    services = [_admit(cluster, service, dry_run) for service in services]
-
-    awaited: dict[str, WantedVersion] = {}
-    for data, spec, _ in services:
-        advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances or spec.scale else [])
-        if dry_run:
-            lines = list(_plan_lines(cluster, spec, data))
-            yield {"kind": "service", "name": spec.name, "change": "planned", "lines": lines}
-            continue
-        for name in filter(awaited.__contains__, spec.after):
-            tell(f"{spec.name} is applied once {name} is ready")
-            wait_until_updated(cluster, name, awaited.pop(name))
-        applied, awaited[spec.name] = _apply(cluster, spec, data)
-        # Batches get more by default, so a user may expect that of a service too.
-        if applied["change"] != "unchanged" and "mem" not in data:
-            hint = f"each instance gets {spec.mem} MiB of memory, the default of services; to change that, set mem"
-            applied["lines"].append(hint)
-        yield applied
-    for name, wanted in awaited.items() if wait else ():
-        wait_until_updated(cluster, name, wanted)
+def service_steps(cluster: Connection, source: JobFile, role: str) -> list[ServiceStep]:
+    """Return a step for each service of a file, each behind those that it comes `after`. Raises InvalidInput."""
+    return [ServiceStep(cluster, source, definition, role) for definition in read_services(source)]
 
 
-def _admit(cluster: Connection, service: Definition, dry_run: bool) -> Definition:
-    spec = service.spec
+class ServiceStep(Step):
+    """Creates or changes one service. It is complete when all instances are healthy and the old ones have ended."""
 
-    def read_current() -> list[object]:
-        return [shown.get("spec") for shown in jobs.describe(cluster, _running(cluster, spec))]
+    kind = "service"
 
-    pins = ImagePins(cluster, spec.role, read_current)
-    admitted = admit(
-        cluster,
-        SERVICE,
-        service.data,
-        spec,
-        pins=pins,
-        find_owners_job=lambda: jobs.owners_job(_running(cluster, spec)),
-        find_stored=read_current,
-        dry_run=dry_run,
-    )
-    if spec.has_image() and (missing := pins.find_missing_volumes(spec)):
-        # The hosts would refuse such a version too, but only after a pull.
-        if not _keeps_unchecked_version(cluster, spec, admitted.data):
-            raise InvalidInput(f"{spec.name}: {missing_volume_error(missing)}")
-        tell(f"{spec.name} loses data at each restart: {missing_volume_error(missing)}")
-    return service._replace(data=admitted.data)
+    def __init__(self, cluster: Connection, source: JobFile, definition: Definition, role: str) -> None:
+        super().__init__(cluster, definition.spec.name)
+        self.after = definition.spec.after
+        self._source = source
+        self._definition = definition
+        self._role = role
+        self._spec = definition.spec
+        self._pins: ImagePins | None = None
+        #: The keys with the role; after `compare`, as they were admitted.
+        self._data = definition.data
+        #: The state of the service before the change; empty if it is new.
+        self._before: JsonObject = {}
+        #: The scheduler's answer to `Plan`; empty if the service is new, or if the file would have no effect.
+        self._plan: JsonObject = {}
+        #: Each task that started before one of its secrets got its value -> those secrets.
+        self._stale: dict[str, list[str]] = {}
+        self._wanted: WantedVersion | None = None
 
+    def needed_services(self) -> Sequence[str]:
+        return services_named_in(self._definition.data)
 
-def _keeps_unchecked_version(cluster: Connection, spec: ServiceSpec, data: dict[str, Any]) -> bool:
-    running = _running(cluster, spec)
-    if not running:
-        return False
+    def find(self, survey: Survey) -> None:
+        written, spec, number = self._definition
+        self._data = survey.with_role(written, self._role, spec.name if spec.volume else "")
+        role = self._data["role"]
+        self._spec = service_spec(self._data)
 
-    job = the_only(spec.name, running)
-    current = instruct_service(cluster, job, instructions.Show(brief=True))
-    if current["spec"].get("requires_volumes"):
-        return False
-    return bool(instruct_service(cluster, job, instructions.Plan(data))["version"] == current["version"])
+        is_role_chosen = "role" in written or self._role != "*" or role != spec.role
+        self.job = survey.find(self.kind, self.name, role, is_role_chosen=is_role_chosen)
+        if self.job is None:
+            with located(self._source, number):
+                self._spec.check_names()
 
+    def compare(self, survey: Survey, *, dry_run: bool) -> None:
+        self._before = self._read_state(survey)
+        self._plan = {}
+        self._stale = {}
+        if self.job is not None:
+            refuse_other_role(self.job, self._spec.role, self._before["spec"].get("role", "*"))
+        pins = self._admit(dry_run=dry_run)
 
-def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:
-    volume_owner = service.spec.name if service.spec.volume else ""
-    data = jobs.with_role(cluster, service.data, role, volume_owner)
-    is_role_chosen = "role" in service.data or role != "*" or data["role"] != service.spec.role
-    jobs.check_name_in_other_roles(cluster, "service", service.spec.name, data["role"], is_role_chosen=is_role_chosen)
-    return service._replace(data=data, spec=service_spec(data))
+        if self.job is not None:
+            self._stale = self._find_stale_tasks(self.job, survey)
+            if self._stale or not (self._is_as_written() and survey.is_own(self.job)):
+                self._plan = instruct_service(self.cluster, self.job, instructions.Plan(self._data))
+        if self._spec.has_image():
+            self._check_volumes(pins)
+        if self.job is None or self._plan:
+            shapes = [self._spec] if self._spec.instances or self._spec.scale else []
+            advice.warn(self.cluster, self.name, self._spec.role, shapes)
 
-
-def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:
-    """Return the live services that applying the spec would change. Any framework can take a service's name and labels.
-    One of another role must not be sent the spec.
-    """
-    found = [row for row in live_services(cluster, spec.name) if jobs.is_in_team(row, spec.role)]
-    return [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
-
-
-def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> tuple[Applied, WantedVersion]:
-    """Create or change a service."""
-    if running := _running(cluster, spec):
+    def _read_state(self, survey: Survey) -> JsonObject:
+        if self.job is None:
+            return {}
         try:
-            job = the_only(spec.name, running)
-            before = instruct_service(cluster, job, instructions.Show(brief=True))
-            shown = instruct_service(cluster, job, instructions.Apply(data))
-            jobs.take_over(cluster, job)
-            tell_if_scaled_to_zero(spec.name, shown)
-            applied = jobs.changed("service", job, before["spec"], shown["spec"])
-            applied["lines"][0] += _describe_effect(before, shown)
-            return applied, WantedVersion(job["framework_id"], int(shown["version"]))
+            return survey.take_state(self.job) or instruct_service(self.cluster, self.job, instructions.Show())
         except Unavailable:
-            if _running(cluster, spec):
+            if self._is_live(self.job):
                 raise
-            # It was being removed, and has ended just now.
-    framework_id = jobs.submit(cluster, Submission("service", data))
-    return jobs.created("service", spec.name, framework_id), WantedVersion(framework_id, 0)
+            self.job = None
+            return {}
+
+    def _is_live(self, job: JobRow) -> bool:
+        """Whether a service that does not answer still exists. One that is being removed can end at any moment."""
+        return any(live["framework_id"] == job["framework_id"] for live in live_services(self.cluster, self.name))
+
+    def _admit(self, *, dry_run: bool) -> ImagePins:
+        stored = [self._before.get("spec")]
+        self._pins = self._pins or ImagePins(self.cluster, self._spec.role, lambda: stored)
+        self._data = admit(
+            self.cluster,
+            SERVICE,
+            self._data,
+            self._spec,
+            pins=self._pins,
+            find_owners_job=lambda: jobs.owners_job(self.job),
+            find_stored=lambda: stored,
+            dry_run=dry_run,
+        ).data
+        return self._pins
+
+    def _check_volumes(self, pins: ImagePins) -> None:
+        """Refuse a new version whose image lacks a volume. The hosts would do so too, but only after a pull."""
+        missing = pins.find_missing_volumes(self._spec)
+        if not missing:
+            return
+
+        is_same_version = bool(self._before) and (self._plan or self._before)["version"] == self._before["version"]
+        if not is_same_version or self._before["spec"].get("requires_volumes"):
+            raise InvalidInput(f"{self.name}: {missing_volume_error(missing)}")
+        tell(f"{self.name} loses data at each restart: {missing_volume_error(missing)}")
+
+    def _is_as_written(self) -> bool:
+        """Whether the service has this definition, and nothing to retry or to wait for."""
+        state = self._before
+        wanted = service_spec({"instances": state["instances"], **self._data})
+        if differences(state["spec"], msgspec.to_builtins(wanted)):
+            return False
+
+        update = state["update"]
+        is_complete = update["done"] and update["healthy"] == state["instances"] and not state["stopping"]
+        return bool(is_complete and not (state["removing"] or state["slow_stop"] or update["failure"]))
+
+    def _find_stale_tasks(self, job: JobRow, survey: Survey) -> dict[str, list[str]]:
+        # A changed `env_file` is a new version anyway, and a running task has no use for its image's login.
+        commands = [shape.to_command() for shape in (self._spec, *self._spec.members())]
+        names = sorted({name for command in commands for name in command.secrets if not is_passed(name)})
+        if not names:
+            return {}
+
+        set_us = {name: survey.secret_set_us(job["roles"][0], name) for name in names}
+        in_slots = {instance["task_id"] for instance in self._before["copies"]}
+        stale: dict[str, list[str]] = {}
+        for task in self.cluster.query("tasks", {"framework_id": job["framework_id"]}):
+            newer = [name for name in names if set_us[name] > task["launched_us"]]
+            if newer and task["task_id"] in in_slots:
+                stale[task["task_id"]] = newer
+        return stale
+
+    def _stale_text(self, tasks: Sequence[str]) -> str:
+        secrets = sorted({name for task in tasks for name in self._stale[task]})
+        return f"{counted(len(tasks), 'instance', 'instances')} with an old value of {', '.join(secrets)}"
+
+    def _restarted_tasks(self) -> list[str]:
+        """Return the stale tasks that the change of the definition would leave running."""
+        ending = {*self._plan.get("replaces", ()), *self._plan.get("stops", ())}
+        return [task for task in self._stale if task not in ending]
+
+    def plan(self) -> Iterator[Applied]:
+        yield self.planned(list(self._plan_lines()))
+
+    def _plan_lines(self) -> Iterator[str]:
+        if self.job is None:
+            instances = counted(self._spec.instances, "instance", "instances")
+            if self._spec.every_host:
+                instances = "an instance on every host"
+            yield f"{self.name}: would be created, with {instances}"
+            return
+
+        plan = self._plan or {"version": self._before["version"], "changes": [], "replaces": [], "stops": []}
+        yield f"{self.name}: would run version {plan['version']}{'' if plan['changes'] else '; the file is unchanged'}"
+        yield from difference_lines(plan["changes"])
+        for verb, tasks in (("replace", plan["replaces"]), ("stop", plan["stops"])):
+            if tasks:
+                yield f"  would {verb} {counted(len(tasks), 'instance', 'instances')}: {named(tasks)}"
+        if restarted := self._restarted_tasks():
+            yield f"  would replace {self._stale_text(restarted)}: {named(restarted)}"
+        if plan.get("starts"):
+            yield f"  would start {counted(plan['starts'], 'instance', 'instances')}"
+        if not (plan["replaces"] or restarted):
+            yield "  no instance would restart"
+
+    def change(self) -> Iterator[Applied]:
+        applied = None
+        if self.job is not None:
+            try:
+                applied = self._update(self.job)
+            except Unavailable:
+                if self._is_live(self.job):
+                    raise
+        if applied is None:
+            framework_id = jobs.submit(self.cluster, Submission("service", self._data))
+            self._wanted = WantedVersion(framework_id, 0)
+            applied = jobs.created("service", self.name, framework_id)
+
+        # Batches get more by default, so a user may expect that of a service too.
+        if applied["change"] != "unchanged" and "mem" not in self._data:
+            hint = f"each instance gets {self._spec.mem} MiB of memory, the default of services"
+            applied["lines"].append(f"{hint}; to change that, set mem")
+        yield applied
+
+    def _update(self, job: JobRow) -> Applied:
+        before = self._before
+        shown = before
+        if self._plan:
+            shown = instruct_service(self.cluster, job, instructions.Apply(self._data))
+            jobs.take_over(self.cluster, job)
+            self._wanted = WantedVersion(job["framework_id"], int(shown["version"]))
+        tell_if_scaled_to_zero(self.name, shown)
+
+        applied = jobs.changed("service", job, before["spec"], shown["spec"])
+        applied["lines"][0] += _describe_effect(before, shown)
+        if restarted := self._restarted_tasks():
+            instruct_service(self.cluster, job, instructions.Restart())
+            applied["change"] = "changed"
+            applied["lines"][0] += f"; replacing {self._stale_text(restarted)}"
+        return applied
+
+    def wait(self) -> bool:
+        return self._wanted is None or wait_until_updated(self.cluster, self.name, self._wanted)
 
 
-def _describe_effect(before: JsonObject, after: JsonObject) -> str:
+def _describe_effect(before: dict[str, Any], after: dict[str, Any]) -> str:
     """Return what to add to the sentence about an applied file. Even an unchanged file retries what has failed."""
     if after["version"] != before["version"]:
         return f"; its instances move to version {after['version']}"
@@ -154,23 +253,3 @@ def _describe_effect(before: JsonObject, after: JsonObject) -> str:
     if has_failed_instances or before["update"]["stopped"]:
         return "; its failed instances are tried again now"
     return ""
-
-
-def _plan_lines(cluster: Connection, spec: ServiceSpec, data: Any) -> Iterator[str]:
-    running = _running(cluster, spec)
-    if not running:
-        instances = "an instance on every host" if spec.every_host else counted(spec.instances, "instance", "instances")
-        yield f"{spec.name}: would be created, with {instances}"
-        return
-
-    plan = instruct_service(cluster, the_only(spec.name, running), instructions.Plan(data))
-    yield f"{spec.name}: would run version {plan['version']}" + ("" if plan["changes"] else "; the file is unchanged")
-    for key, *values in plan["changes"]:
-        yield f"  {key}: " + " -> ".join("(not set)" if value is None else json.dumps(value) for value in values)
-    for verb, tasks in (("replace", plan["replaces"]), ("stop", plan["stops"])):
-        if tasks:
-            yield f"would {verb} {counted(len(tasks), 'instance', 'instances')}: {named(tasks)}"
-    if plan["starts"]:
-        yield f"would start {counted(plan['starts'], 'instance', 'instances')}"
-    if not plan["replaces"]:
-        yield "no instance would restart"

@@ -1,0 +1,137 @@
+"""`apply FOLDER` deploys environments that leave each other alone, step by step."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesos_actor import Jobs
+from mesos_actor.protocol.messages.access import PutSecret, SecretValue
+from mesos_actor.runtime.connection import Connection, new_id
+from tests.cluster.real_cluster import Cluster
+
+pytestmark = pytest.mark.slow
+SERVICE = "cpus = 0.1\nupdate.healthy_after = '0s'\n"
+FILES = {
+    "10-db": f"name = 'db'\n{SERVICE}shell = 'exec sleep 999'\n",
+    "20-migrate": "name = 'migrate'\n[[task]]\nname = 't'\ncpus = 0.1\nshell = 'test {{ var.tag }} != bad'\n",
+    "30-api": f"name = 'api'\n{SERVICE}env.TAG = '{{{{ var.tag }}}}'\ncommand = ['sh', 'api.sh']\nuris = ['api.sh']\n",
+    "40-nightly": "name = 'nightly'\nschedule = '0 3 1 1 *'\n[[task]]\nname = 't'\nshell = 'true'\n",
+}
+
+
+def write_folder(cluster: Cluster, files: dict[str, str]) -> None:
+    cluster.file("jobs").mkdir(exist_ok=True)
+    for name, text in files.items():
+        cluster.write_file(f"jobs/{name}.toml", text)
+
+
+def live_jobs(cluster: Cluster) -> set[str]:
+    return {f"{job['name']}.{job['roles'][0]}" for job in cluster.rows("frameworks") if job["state"] == "active"}
+
+
+def running(cluster: Cluster) -> list[str]:
+    return sorted(task["task_id"] for task in cluster.rows("tasks") if task["state"] in ("RUNNING", "KILLING"))
+
+
+def test_two_environments_from_one_folder(cluster: Cluster) -> None:
+    write_folder(cluster, FILES)
+    cluster.write_file("api.sh", "exec sleep 999\n")
+    for role in ("prod", "staging"):
+        assert "created the service api" in cluster.ok("apply", "jobs", "--role", role, "--var", "tag=1", "--prune")
+    everything = {f"{name}.{role}" for name in ("db", "api", "nightly") for role in ("prod", "staging")}
+    assert live_jobs(cluster) == everything
+
+    # A sub-role shares the names, so it must not take a job over.
+    for name in ("10-db", "40-nightly"):
+        refused = cluster.cli("apply", f"jobs/{name}.toml", "--role", "prod/test")
+        assert refused.status == 2
+        assert "a top-level role of its own" in refused.err
+
+    cluster.write_file("api.sh", "exec sleep 998\n")
+    write_folder(cluster, {"40-nightly": FILES["40-nightly"].replace("0 3", "0 5")})
+    cluster.file("jobs/10-db.toml").unlink()
+    deploy = ("apply", "jobs", "--role", "staging", "--prune")
+    plan = cluster.ok(*deploy, "--var", "tag=2", "--dry-run").splitlines()
+    assert plan[plan.index("api: would run version 1") :] == [
+        "api: would run version 1",
+        '  env.TAG: "1" -> "2"',
+        "  uris[api.sh]: changed",
+        "  would replace 1 instance: api.0.1",
+        "nightly: its future runs would change",
+        '  schedule: "0 3 1 1 *" -> "0 5 1 1 *"',
+        "db: would be removed, because no file names it",
+    ]
+
+    failed = cluster.cli(*deploy, "--var", "tag=bad")
+    assert failed.status == 1
+    assert "the batch migrate failed" in failed.err
+    assert running(cluster) == ["api.0.1", "api.0.1", "db.0.1", "db.0.1"]
+
+    done = cluster.json(*deploy, "--var", "tag=2")
+    assert [row["change"] for row in done] == ["created", "changed", "changed", "removed"]
+    assert live_jobs(cluster) == everything - {"db.staging"}
+    assert running(cluster) == ["api.0.1", "api.0.2", "db.0.1"]
+
+
+def test_prune_spares_other_roles_and_owned_services_and_doubts_a_strange_folder(cluster: Cluster) -> None:
+    client = Jobs(cluster.masters, key_dir=cluster.key_dir)
+    idle = {"shell": "true", "instances": 0}
+    (old,) = client.apply({"name": "old", **idle}, role="prod")
+    client.apply({"name": "below", **idle}, role="prod/test")
+    client.apply({"name": "owned", "parent": str(old.number), **idle}, role="prod")
+    write_folder(cluster, {"nightly": FILES["40-nightly"]})
+
+    refused = cluster.cli("apply", "jobs", "--role", "prod", "--prune")
+    assert refused.status == 2
+    assert "all would be removed: old." in refused.err
+    plan = client.plan(cluster.file("jobs"), role="prod", prune=True, force=True)
+    assert [step["name"] for step in plan] == ["nightly", "old"]
+
+
+def test_a_service_cannot_come_before_one_whose_address_it_needs(cluster: Cluster) -> None:
+    write_folder(cluster, {"api": "name = 'api'\nshell = 'run {{ service.db.host }}'", "db": FILES["10-db"]})
+
+    assert "jobs/db.toml comes later" in cluster.cli("apply", "jobs").err
+    assert live_jobs(cluster) == set()
+
+
+def test_a_canary_holds_back_what_follows(cluster: Cluster) -> None:
+    keys = SERVICE + "env.TAG = '{{ var.tag }}'\nshell = 'exec sleep 999'\n"
+    write_folder(cluster, {"1": f"name = 'api'\nupdate.canary = 1\n{keys}", "2": f"name = 'worker'\n{keys}"})
+    cluster.ok("apply", "jobs", "--var", "tag=1")
+
+    for _ in range(2):
+        held = cluster.cli("apply", "jobs", "--var", "tag=2")
+        assert held.status == 75
+        assert "not applied yet: worker" in held.err
+    assert running(cluster) == ["api.0.1", "api.0.2", "worker.0.1"]
+
+    cluster.ok("service", "promote", "api")
+    cluster.ok("apply", "jobs", "--var", "tag=2")
+    assert running(cluster) == ["api.0.2", "worker.0.2"]
+
+
+def test_a_rotation_replaces_the_stale_instances_and_every_change_can_be_awaited(cluster: Cluster) -> None:
+    client = Jobs(cluster.masters, key_dir=cluster.key_dir)
+
+    def set_password(value: str) -> None:
+        secret = SecretValue("password", value.encode())
+        Connection(cluster.masters, cluster.key_dir).request(PutSecret(new_id(), "data", secret))
+
+    keys = {"name": "api", "role": "data/web", "cpus": 0.1, "shell": "exec sleep 999", "secret_env": {"PW": "password"}}
+    keys["update"] = {"healthy_after": "0s"}
+    set_password("first")
+    client.apply(keys, wait=True)
+    set_password("first")
+    assert client.plan(keys)[0]["lines"][1:] == ["  no instance would restart"]
+
+    set_password("second")
+    cluster.ok("service", "scale", "api", "2", "--wait")
+    assert client.plan(keys)[0]["lines"][1:] == ["  would replace 1 instance with an old value of password: api.0.1"]
+    client.apply(keys, wait=True)
+    assert running(cluster) == ["api.0.2", "api.1.2"]
+
+    cluster.ok("service", "retire", "api.1", "--wait")
+    assert running(cluster) == ["api.0.2"]
+    cluster.ok("service", "remove", "api", "--wait")
+    assert running(cluster) == []

@@ -101,6 +101,39 @@ class Trigger(JobInstruction, frozen=True):
     """An instruction that starts a run of a cron job now."""
 
 
+class Backfill(JobInstruction, frozen=True):
+    """An instruction that queues a run of a cron job for each past time from `since_s` to `until_s` that has not
+    finished, or with `again` for each.
+    """
+
+    since_s: int
+    until_s: int
+    max_running: int = 1
+    again: bool = False
+    dry_run: bool = False
+
+
+class CancelBackfill(JobInstruction, frozen=True):
+    """An instruction that ends the queued and the active runs of a cron job's backfills."""
+
+
+class Rerun(JobInstruction, frozen=True):
+    """An instruction that has a cron job submit the next attempt of one of its runs, from its stored definition. It is
+    no `Control`, because the sender chooses keys and checkpoints.
+    """
+
+    run_id: str
+    predecessor_id: str
+    """The newest attempt of the batch `run_id`."""
+    scheduled_s: int
+    groups: dict[str, dict[str, Any]]
+    """The name of each group -> its `indexes`, and other keys that differ from the stored ones."""
+    keys: dict[str, Any] = {}
+    """The keys of the batch that differ from the stored ones."""
+    records: dict[str, bytes] = {}
+    """The records with which the rerun's scheduler starts."""
+
+
 class AdoptRerun(JobInstruction, frozen=True):
     """An instruction that notifies a cron job that the batch `rerun_id` is a rerun of its batch `run_id`."""
 
@@ -159,11 +192,12 @@ class Reopen(JobInstruction, frozen=True):
     attempt: int = 0
 
 
-Control = Show | Scale | Restart | Retry | Rollback | Remove | Cancel | Requeue | Update | Trigger | Suspend | Resume
+_CronControl = Trigger | Backfill | CancelBackfill | Suspend | Resume
+Control = Show | Scale | Restart | Retry | Rollback | Remove | Cancel | Requeue | Update | _CronControl
 """The instructions that the right `kill` allows on another user's job. These start or stop only what the job's owner
 has specified.
 """
-AnyInstruction = Control | AdoptRerun | Apply | Plan | History | Retire | Promote | Pause | Describe | Reopen
+AnyInstruction = Control | Rerun | AdoptRerun | Apply | Plan | History | Retire | Promote | Pause | Describe | Reopen
 
 
 def encode(instruction: msgspec.Struct) -> bytes:

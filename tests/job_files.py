@@ -33,6 +33,7 @@ _SMALLEST: dict[str, dict[str, Any]] = {
     "readiness_check": {"tcp": True},
 }
 _NEEDS: dict[str, dict[str, Any]] = {
+    "notify_every_run": {"notify": "ann"},
     "checkpoint_wait": {"checkpoint": "out"},
     "gpu_model": {"gpus": 1},
     "gpu_mem": {"gpus": 1},

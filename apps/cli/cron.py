@@ -1,14 +1,14 @@
-"""Commands for cron jobs: cron apply|list|history|trigger|suspend|resume|remove."""
+"""Commands for cron jobs: cron apply|list|history|trigger|backfill|suspend|resume|remove."""
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
-from typer import Argument
+from typer import Argument, Option
 
 from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Subcommands
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_applied, print_rows
+from mesos_actor.apps.cli.output import Column, Row, fail, note, print_applied, print_object, print_rows
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.finding.names import find_live_job
@@ -17,18 +17,21 @@ from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 from mesos_actor.runtime.connection import Connection, new_id
+
+if TYPE_CHECKING:
+    from mesos_actor.protocol.rows.backfills import Backfill
 
 Name = Annotated[str, Argument(help="The cron job's name or number.")]
 CRON_JOBS = (
     Column("CRON JOB", "name"),
     Column("STATE", "state"),
     Column("SCHEDULE", lambda row: row.get("schedule", "")),
+    Column("ZONE", lambda row: row.get("time_zone", "")),
     Column("NEXT", lambda row: row.get("next", "")),
-    Column(
-        "CURRENT RUNS", lambda row: sum(not run["outcome"] for run in row["runs"]) if "runs" in row else "?", right=True
-    ),
+    Column("CURRENT RUNS", lambda row: _count_current_runs(row["runs"]) if "runs" in row else "?", right=True),
     Column(
         "LAST",
         lambda row: next((run["outcome"] for run in reversed(row.get("runs", ())) if run["outcome"]), ""),
@@ -38,12 +41,26 @@ CRON_JOBS = (
 """The columns of `cron list`."""
 RUNS = (
     Column("RUN", "run", right=True),
-    Column("SCHEDULED", lambda row: row["scheduled"] + (" (manual)" if row["manual"] else "")),
+    Column("SCHEDULED", lambda row: row["scheduled"] + _origin(row)),
     Column("JOB", lambda row: id_number(row["framework_id"]) if row["framework_id"] else "", right=True),
     Column("ENDED", "ended", optional=2),
-    Column("OUTCOME", lambda row: row["outcome"] or "none yet", prose=True),
+    Column("OUTCOME", lambda row: row["outcome"] or ("queued" if row.get("queued") else "none yet"), prose=True),
 )
 """The columns of `cron history`."""
+MAX_NAMED_TIMES = 5
+"""The most times that a message names."""
+
+
+def _count_current_runs(runs: list[Row]) -> str:
+    queued = sum(run.get("queued", False) for run in runs)
+    started = sum(not run["outcome"] for run in runs) - queued
+    return f"{started}, {queued} queued" if queued else str(started)
+
+
+def _origin(run: Row) -> str:
+    if run.get("backfill"):
+        return " (backfill)"
+    return " (manual)" if run["manual"] else ""
 
 
 def apply(
@@ -92,7 +109,79 @@ def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
     run = _instruct(name, instructions.Trigger(), cluster)["runs"][-1]
     if state_of_outcome(run["outcome"]) == "skipped":
         fail(f"{name}: run {run['run']} {run['outcome']}")
-    print(f"{name}: run {run['run']} triggered")
+    print(f"{name}: run {run['run']} {'queued' if run.get('queued') else 'triggered'}")
+
+
+def backfill(
+    name: Name,
+    time: Annotated[str, Argument(help="One scheduled time, such as 2026-12-24T02:30, or a day.")] = "",
+    since: Annotated[str, Option(metavar="TIME", help="The start of a period: a day, a time, or 30d ago.")] = "",
+    until: Annotated[str, Option(metavar="TIME", help="The period's last day or time. Default: now.")] = "",
+    max_running: Annotated[int, Option(help="The most runs at once.")] = 1,
+    again: Annotated[bool, Option("--again", help="Also run the times that have finished.")] = False,
+    wait: Annotated[bool, Option("--wait", help="Wait for the runs; exit with 1 unless all finish.")] = False,
+    dry_run: Annotated[bool, Option("--dry-run", help="Only list the times that would run.")] = False,
+    cancel: Annotated[bool, Option("--cancel", help="End the queued and active runs of all backfills.")] = False,
+    cluster: Connection = CLUSTER,
+    as_json: AsJson = False,
+) -> None:
+    """Run past times of the schedule, oldest first. Times that have finished or are under way are left out.
+
+    Times are in the cron job's zone. The cluster keeps the queue, so the runs go on when this command has ended.
+
+    \b
+    Examples:
+      mesos-actor cron backfill report --since 30d --max-running 3 --wait
+      mesos-actor cron backfill report 2026-12-24 --again
+    """
+    from mesos_actor.features.job_client.shell.backfills import await_backfill, cancel_backfill, start_backfill
+
+    if cancel and (time or since or until or again or wait or dry_run or as_json or max_running != 1):
+        raise InvalidInput("--cancel ends all backfills of the job; leave out the time and the other options")
+    if wait and dry_run:
+        raise InvalidInput("a dry run starts nothing to wait for; leave out --wait or --dry-run")
+
+    cron_id = _id_of(cluster, name)
+    if cancel:
+        print(f"{name}: cancelled the runs of {_count_times(cancel_backfill(cluster, cron_id))}")
+        return
+
+    times = start_backfill(
+        cluster, cron_id, at=time, since=since, until=until, max_running=max_running, again=again, dry_run=dry_run
+    )
+    if not as_json:
+        _print_backfill(name, times, dry_run)
+    if wait:
+        times = await_backfill(cluster, cron_id, times)
+    if as_json:
+        print_object(times, as_json=True)
+
+    if unfinished := times.get("unfinished"):
+        named = ", ".join(unfinished[:MAX_NAMED_TIMES]) + (", ..." if len(unfinished) > MAX_NAMED_TIMES else "")
+        fail(
+            f"{name}: {_count_times(len(unfinished))} did not finish: {named}; see: {command('cron', 'history', name)}"
+        )
+    if wait and not as_json:
+        print(f"{name}: all times have finished")
+
+
+def _print_backfill(name: str, times: Backfill, dry_run: bool) -> None:
+    added = times["added"]
+    parts = [f"{'would queue' if dry_run else 'queued'} {_count_times(len(added))}"]
+    if added and not dry_run:
+        parts[0] += f", {added[0]}" + (f" to {added[-1]}" if len(added) > 1 else "")
+    if times["active"]:
+        parts.append(f"{len(times['active']):,} queued or active already")
+    if times["finished"]:
+        parts.append(f"{len(times['finished']):,} finished earlier, which --again would repeat")
+
+    print(f"{name}: {'; '.join(parts)}", flush=True)
+    if dry_run and added:
+        print("\n".join(added))
+
+
+def _count_times(count: int) -> str:
+    return f"{count:,} time{'' if count == 1 else 's'}"
 
 
 def suspend(name: Name, cluster: Connection = CLUSTER) -> None:
@@ -124,11 +213,12 @@ def _instruct(name: str, instruction: instructions.AnyInstruction, cluster: Conn
 
 
 cron = Subcommands(
-    "Run a batch on a schedule: apply, list, history, trigger.",
+    "Run a batch on a schedule: apply, list, history, trigger, backfill.",
     apply,
     list_jobs,
     history,
     trigger,
+    backfill,
     suspend,
     resume,
     remove,

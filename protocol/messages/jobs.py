@@ -317,8 +317,10 @@ class Fault(Value, frozen=True):
     count: int = 1
     """How many instances have it."""
     task_id: Id[str] = ""
-    """A task that shows it. For a cron job, the batch of the run because of which later runs are skipped."""
+    """A task that shows it. For a cron job, the batch of the run that has failed, or that holds later runs back."""
     text: Id[str] = ""
+    period: Few[Id[str]] = ()
+    """For a cron job, the first and the last time that a backfill would make up for, in ISO 8601."""
 
 
 class Pending(Value, frozen=True):

@@ -16,7 +16,7 @@ from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.features.jobs.hosting.submission import read_state
 from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.summary import CRON_LABEL
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
 from mesos_actor.protocol.ids import AgentId, ContainerId, FrameworkId, TaskId, is_sidecar
 from mesos_actor.protocol.messages.agents import KillTask
 from mesos_actor.protocol.messages.base import Message
@@ -341,6 +341,9 @@ class JobsRepeatNothing(ClusterInvariant):
 
     def _check_run(self, host: str, message: SubmitJob) -> None:
         cron_id = FrameworkId(message.info.labels[CRON_LABEL])
+        if AGAIN_LABEL in message.info.labels:
+            return  # a rerun is a further attempt of the same run
+
         cron = self.author_of(cron_id)
         _, _, number = message.operation_id.rpartition("-")
         if isinstance(cron, Cron) and any(run.manual and str(run.number) == number for run in cron.runs.values()):

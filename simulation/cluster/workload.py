@@ -476,6 +476,12 @@ class KeepSchedule(Step, frozen=True):
         starting_deadline_s: As `starting_deadline` in the job's file.
         suspended_us: When the user suspends the job, and when the user resumes it, in microseconds since the start.
         rerun_us: From when on the user reruns a run that has ended, once. None: never.
+        cron_reruns: Whether the cron job submits that rerun from its stored definition, as it does for a colleague.
+        backfill_us: When the user asks for a backfill of the last times, and when the user repeats that request.
+        backfill_times: About how many times the backfill has.
+        backfill_limit: The backfill's `--max-running`.
+        backfill_again: Whether the repetition has `--again`.
+        cancel_backfill_us: When the user cancels the backfill. None: never.
     """
 
     name: str
@@ -487,6 +493,12 @@ class KeepSchedule(Step, frozen=True):
     starting_deadline_s: int = 3_600
     suspended_us: tuple[int, ...] = ()
     rerun_us: int | None = None
+    cron_reruns: bool = False
+    backfill_us: tuple[int, ...] = ()
+    backfill_times: int = 4
+    backfill_limit: int = 1
+    backfill_again: bool = False
+    cancel_backfill_us: int | None = None
 
 
 class MakeCalls(Step, frozen=True):

@@ -8,6 +8,8 @@ import random
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.simulation.cluster import workload
 from mesos_actor.simulation.cluster.workload import AnyStep
@@ -110,7 +112,7 @@ def _draw_reruns(seed: int, work: list[AnyStep]) -> Iterator[AnyStep]:
 def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
     for number in range(2):
         suspend_us = draw_us(rng, 30, 150)
-        yield workload.KeepSchedule(
+        step = workload.KeepSchedule(
             at_us=draw_us(rng, 0, 15),
             name=f"cron{number}",
             seconds=rng.choice((2, 2, 58, 75)),
@@ -122,6 +124,25 @@ def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
             suspended_us=rng.choice(((), (suspend_us, suspend_us + draw_us(rng, 20, 90)))),
             rerun_us=rng.choice((None, draw_us(rng, 60, 200))),
         )
+        yield _with_waiting_runs(step)
+
+
+def _with_waiting_runs(step: workload.KeepSchedule) -> workload.KeepSchedule:
+    """Add a queue or a backfill to some cron jobs. A generator of their own leaves the rest of a seed as it is."""
+    rng = random.Random(step.at_us)
+    step = replace(step, cron_reruns=rng.random() < 0.5, overlap="queue" if rng.random() < 0.25 else step.overlap)
+    if rng.random() < 0.5:
+        return step
+
+    first_us = draw_us(rng, 20, 120)
+    return replace(
+        step,
+        backfill_us=(first_us, first_us + draw_us(rng, 1, 100)),
+        backfill_times=rng.choice((2, 4, 7)),
+        backfill_limit=rng.choice((1, 2, 3)),
+        backfill_again=rng.random() < 0.25,
+        cancel_backfill_us=rng.choice((None, None, first_us + draw_us(rng, 1, 120))),
+    )
 
 
 def _use_calls(rng: random.Random) -> Iterator[AnyStep]:

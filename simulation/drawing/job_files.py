@@ -291,7 +291,9 @@ def cron(dice: Dice, name: str, role: str) -> File:
     """Draw a cron job that is due every minute."""
     task = {"name": "t", "command": command(dice.one_of(3, 90)), "mem": 32}
     file: File = {"name": name, "role": role, "schedule": "* * * * *", "task": [task]}
-    file |= dice.some("cron", 0.5, overlap=["skip", "allow", "replace"], starting_deadline=["20s"], priority=[1])
+    file |= dice.some(
+        "cron", 0.5, overlap=["skip", "allow", "replace", "queue"], starting_deadline=["20s"], priority=[1]
+    )
     return file | dice.some("cron", 0.3, preemptible=[True], time_zone=["Asia/Kolkata"])
 
 

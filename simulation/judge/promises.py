@@ -18,6 +18,7 @@ class Promise(enum.StrEnum):
     PULLS_ARE_AWAITED = "pulls-are-awaited"
     SWEEPS_GO_ON = "sweeps-go-on"
     SCHEDULES_ARE_KEPT = "schedules-are-kept"
+    BACKFILLS_ARE_EXACT = "backfills-are-exact"
     RESULTS_ARE_KEPT = "results-are-kept"
     KILLS_HAVE_CAUSES = "kills-have-causes"
     STOPS_ARE_ORDERLY = "stops-are-orderly"

@@ -397,6 +397,18 @@ class JobTrace(msgspec.Struct, kw_only=True, eq=False):
         return min((request.sent_s for request in self.requests if request.verb in verbs), default=NEVER)
 
 
+class BackfillRequest(Request, kw_only=True, eq=False):
+    """A request that a cron job run the past times of a period."""
+
+    since_s: float
+    until_s: float
+    max_running: int
+    again: bool
+
+    def covers(self, time_s: float) -> bool:
+        return self.since_s <= time_s <= self.until_s
+
+
 class CronJob(msgspec.Struct, kw_only=True, eq=False):
     """A cron job that the cluster has accepted. Its runs are the jobs that have its id as their `cron_id`."""
 
@@ -409,6 +421,9 @@ class CronJob(msgspec.Struct, kw_only=True, eq=False):
     accepted_s: float
     changed_s: float = NEVER
     """When somebody first asked to suspend or remove it, or to change its times."""
+    is_triggered: bool = False
+    backfills: list[BackfillRequest] = []
+    backfill_cancellations: list[Request] = []
 
 
 class Guest(msgspec.Struct, kw_only=True, eq=False):

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
-from itertools import combinations, takewhile
+from itertools import combinations, dropwhile, pairwise, takewhile
 from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
 from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, PATIENCE_S, Facts
 from mesos_actor.simulation.judge.promises import Breach, Promise
-from mesos_actor.simulation.judge.record import CronJob, JobTrace
+from mesos_actor.simulation.judge.record import NEVER, CronJob, JobTrace
 
 
 def check_schedules(facts: Facts) -> Iterator[Breach]:
@@ -21,9 +21,22 @@ def check_schedules(facts: Facts) -> Iterator[Breach]:
 
     for cron in facts.record.cron_jobs:
         runs = [job for job in facts.record.jobs if job.cron_id == cron.job_id]
-        yield from _check_overlap(facts, cron, runs)
-        yield from _check_skips(facts, cron, runs)
+        exclusive = [run for run in runs if not _may_overlap(cron, run, facts.record.epoch_s)]
+        yield from _check_overlap(facts, cron, exclusive)
+        yield from _check_skips(facts, cron, exclusive)
         yield from _check_times(facts, cron, runs)
+        yield from _check_queue(facts, cron, runs)
+
+
+def scheduled_s(run: JobTrace, epoch_s: float) -> float:
+    """Return the time that a run is for, on the record's clock."""
+    return datetime.fromisoformat(run.scheduled).timestamp() - epoch_s
+
+
+def _may_overlap(cron: CronJob, run: JobTrace, epoch_s: float) -> bool:
+    """Whether the run may be of a backfill whose user has asked for several runs at once."""
+    wide = (request for request in cron.backfills if request.max_running > 1 and request.sent_s <= run.submitted_s)
+    return any(request.covers(scheduled_s(run, epoch_s)) for request in wide)
 
 
 def _check_overlap(facts: Facts, cron: CronJob, runs: list[JobTrace]) -> Iterator[Breach]:
@@ -40,8 +53,8 @@ def _check_overlap(facts: Facts, cron: CronJob, runs: list[JobTrace]) -> Iterato
 
 
 def _check_skips(facts: Facts, cron: CronJob, runs: list[JobTrace]) -> Iterator[Breach]:
-    """Under `skip`, the tasks of two runs never work at once. No change of leader excuses that."""
-    if cron.overlaps != {"skip"}:
+    """Under `skip` and `queue`, the tasks of two runs never work at once. No change of leader excuses that."""
+    if not cron.overlaps <= {"skip", "queue"}:
         return
 
     for earlier, later in combinations((run for run in runs if facts.of_job[run] and not run.is_rerun), 2):
@@ -60,20 +73,43 @@ def _check_times(facts: Facts, cron: CronJob, runs: list[JobTrace]) -> Iterator[
     if record.has_teams or record.time_limits or facts.has_wrong_clock():
         return  # the leader may refuse a run, which is then in no record
 
-    served_s = {datetime.fromisoformat(run.scheduled).timestamp() - record.epoch_s for run in runs}
+    served_s = {scheduled_s(run, record.epoch_s) for run in runs}
     until_s = min(cron.changed_s, record.end_s) - PATIENCE_S
     for due_s in takewhile(lambda time_s: time_s < until_s, _due_times_s(cron, record.epoch_s)):
         if due_s in served_s or not facts.is_calm(due_s, due_s + PATIENCE_S):
             continue
         is_busy = any(run.submitted_s - IN_FLIGHT_S <= due_s <= run.ended_s + IN_FLIGHT_S for run in runs)
-        if not (is_busy and "skip" in cron.overlaps):
+        may_wait = not cron.overlaps.isdisjoint(("skip", "queue")) or ("replace" in cron.overlaps and cron.backfills)
+        if not (is_busy and may_wait):
             yield Breach(Promise.SCHEDULES_ARE_KEPT, due_s, f"{cron.name} was due, and has submitted no run")
             return
 
 
+def _check_queue(facts: Facts, cron: CronJob, runs: list[JobTrace]) -> Iterator[Breach]:
+    """Under `queue`, no time runs before an earlier one has had its run. No outage excuses that."""
+    record = facts.record
+    if cron.overlaps != {"queue"} or cron.is_triggered or facts.has_wrong_clock():
+        return
+
+    first_run_s = {scheduled_s(run, record.epoch_s): run.submitted_s for run in reversed(runs)}
+    until_s = min(cron.changed_s, record.end_s)
+    # The schedule begins when the job's scheduler first starts, which its first run shows.
+    times_s = takewhile(lambda time_s: time_s < until_s, _due_times_s(cron, record.epoch_s))
+    own_s = (time_s for time_s in times_s if not any(request.covers(time_s) for request in cron.backfills))
+    for earlier_s, later_s in pairwise(dropwhile(lambda time_s: time_s not in first_run_s, own_s)):
+        if first_run_s.get(later_s, NEVER) < first_run_s.get(earlier_s, NEVER):
+            text = f"{cron.name} has run its time {later_s:.0f} s before its time {earlier_s:.0f} s"
+            yield Breach(Promise.SCHEDULES_ARE_KEPT, first_run_s[later_s], text)
+            return
+
+
 def _due_times_s(cron: CronJob, epoch_s: float) -> Iterator[float]:
-    """Yield the job's times from its acceptance on; none if the schedule has a form that only the cluster reads."""
-    start = datetime.fromtimestamp(epoch_s + cron.accepted_s + IN_FLIGHT_S, ZoneInfo(cron.time_zone))
+    return times_after_s(cron, epoch_s, cron.accepted_s + IN_FLIGHT_S)
+
+
+def times_after_s(cron: CronJob, epoch_s: float, after_s: float) -> Iterator[float]:
+    """Yield the job's times after `after_s`; none if the schedule has a form that only the cluster reads."""
+    start = datetime.fromtimestamp(max(0, epoch_s + after_s), ZoneInfo(cron.time_zone))
     try:
         times = CronSim(cron.schedule, start)
     except CronSimError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mesos_actor.simulation.judge.backfills import check_backfills
 from mesos_actor.simulation.judge.batches import check_batches
 from mesos_actor.simulation.judge.bounds import check_bounds
 from mesos_actor.simulation.judge.checkpoints import check_checkpoints
@@ -31,6 +32,7 @@ CHECKS = (
     check_batches,
     check_sweeps,
     check_schedules,
+    check_backfills,
     check_pulls,
     check_results,
     check_returns,

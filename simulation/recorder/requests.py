@@ -47,6 +47,7 @@ from mesos_actor.simulation.cluster.intruder import INTRUDER
 from mesos_actor.simulation.judge.files import read_file
 from mesos_actor.simulation.judge.record import (
     NEVER,
+    BackfillRequest,
     Cordon,
     CronJob,
     Host,
@@ -298,16 +299,31 @@ class Requests:
         )
         self._record.cron_jobs.append(cron)
 
-    def _note_cron_request(self, cron: CronJob, message: Instruct | Teardown) -> None:
+    def _note_cron_request(self, cron: CronJob, message: Instruct | Teardown, operation: _Operation) -> None:
         try:
             request = instructions.decode(message.data) if isinstance(message, Instruct) else instructions.Remove()
         except InvalidInput, msgspec.MsgspecError:
             return  # the job's scheduler refuses it too
 
+        cron.is_triggered |= isinstance(request, instructions.Trigger)
+        if isinstance(request, instructions.Backfill) and not request.dry_run:
+            backfill = BackfillRequest(
+                sent_s=self._sim.now_s,
+                since_s=request.since_s - self._record.epoch_s,
+                until_s=min(request.until_s - self._record.epoch_s, self._sim.now_s),
+                max_running=request.max_running,
+                again=request.again,
+            )
+            cron.backfills.append(backfill)
+            operation.requests.append(backfill)
+        elif isinstance(request, instructions.CancelBackfill):
+            cron.backfill_cancellations.append(Request(sent_s=self._sim.now_s))
+            operation.requests.append(cron.backfill_cancellations[-1])
+
         ends_times = isinstance(request, instructions.Suspend | instructions.Remove)
         if isinstance(request, instructions.Apply):
             cron.overlaps.add(request.spec.get("overlap", "skip"))
-            times = (request.spec.get("schedule"), request.spec.get("time_zone", "UTC"))
+            times = (request.spec.get("schedule"), request.spec.get("time_zone", cron.time_zone))
             ends_times = times != (cron.schedule, cron.time_zone)
         if ends_times:
             cron.changed_s = min(cron.changed_s, self._sim.now_s)
@@ -337,7 +353,7 @@ class Requests:
         self.look()
         for cron in self._record.cron_jobs:
             if cron.job_id == message.framework_id and not isinstance(message, KillByOperator):
-                self._note_cron_request(cron, message)
+                self._note_cron_request(cron, message, operation)
 
         jobs = [self._jobs.get(message.framework_id)] if message.framework_id else list(self._open_jobs)
         for job in filter(None, jobs):

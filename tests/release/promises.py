@@ -38,7 +38,8 @@ from mesos_actor.features.job_client.shell.outputs.output_plan import OutputPlan
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.mounts import VolumeHomes
 from mesos_actor.features.jobs.batch.records import Leftover
-from mesos_actor.features.jobs.cron import Cursor, Run
+from mesos_actor.features.jobs.cron import Cursor
+from mesos_actor.features.jobs.cron_runs import FinishedRecord, Run
 from mesos_actor.features.jobs.hosting.condensed import CondensedLog
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.report.sums import TaskSums
@@ -132,6 +133,7 @@ JOBS = (
     InstanceRecord,
     Cursor,
     Run,
+    FinishedRecord,
     ServiceInstance,
     Desired,
     Former,

@@ -271,6 +271,8 @@ def _of_fault(view: View, framework: FrameworkEntry, progress: Progress, fault: 
     problem = partial(
         Problem, kind=kind, since_us=since_us, count=fault.count, framework_id=framework_id, task_id=fault.task_id
     )
+    if progress.schedule:
+        return _of_cron_job(problem, name, fault, number)
     match fault.kind:
         case "unplaced":
             who = f"The update of {name}" if progress.outdated else name
@@ -356,26 +358,52 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
             text = sentence(f"No instance is stopped yet: {fault.text}")
             remedy = "The update goes on by itself when that has changed."
             line = command("show", number)
-        case "not-scaling":
+        case _:
             title = f"{name} cannot read the number by which it scales"
             text = sentence(f"The service keeps {counted(progress.wanted, 'instance', 'instances')}: {fault.text}")
             remedy = "Correct the source of the number, or the table `scale` in the service's file."
             line = command("show", number)
-        case "run-failed" if fault.task_id:
-            run = id_number(FrameworkId(fault.task_id))
-            problem = partial(problem, kind="cron-runs-skipped", task_id="")
-            title = f"The runs of {name} are being skipped"
-            text = f"{sentence(fault.text)} It is the job {run}."
-            remedy = (
-                f"See what that run waits for with `{command('why', run)}`, or cancel it so that the next one starts."
-            )
-            line = command("cancel", run)
-        case _:
-            title = f"The last run of {name} did not finish"
-            text = sentence(fault.text)
-            remedy = "Correct the cause, and start a run."
-            line = command("cron", "trigger", number)
     return problem(severity="warning", title=title, text=text, remedy=remedy, command=line)
+
+
+def _of_cron_job(problem: partial[Problem], name: str, fault: Fault, number: str) -> Problem:
+    """Complete `problem` for a cron job. Its advice repeats the time that has failed, and no other."""
+    run = id_number(FrameworkId(fault.task_id)) if fault.task_id else 0
+    text = sentence(fault.text)
+    if fault.count > 1:
+        text += f" The same holds for {counted(fault.count - 1, 'earlier run')}."
+
+    backfill = ""
+    if fault.period:
+        first = fault.period[0]
+        last = fault.period[-1]
+        times = [first] if first == last else ["--since", first, "--until", last]
+        backfill = command("cron", "backfill", number, *times)
+
+    if fault.kind == "held-back":
+        kind = "cron-runs-skipped"
+        title = f"A run of {name} holds the later runs back"
+        text += f" It is the job {run}."
+        remedy = f"See what that run waits for with `{command('why', run)}`, or cancel it so that the next one starts."
+        line = command("cancel", run)
+    elif fault.kind == "given-up":
+        kind = "cron-run-missed"
+        title = f"{name} has missed a scheduled time"
+        remedy = 'Run the missed times now. With overlap = "queue", every time gets its run.'
+        line = backfill
+    else:
+        kind = "cron-run-failed"
+        title = f"A run of {name} did not finish"
+        if backfill and fault.count > 1:
+            remedy = "Correct the cause, and repeat the backfill. It leaves out the times that have finished."
+            line = backfill
+        elif run:
+            remedy = "Correct the cause, and rerun what has failed. The rerun is for the same time."
+            line = command("submit", "--again", run)
+        else:
+            remedy = "Correct the cause."
+            line = command("cron", "history", number)
+    return problem(kind=kind, severity="warning", title=title, text=text, remedy=remedy, command=line, task_id="")
 
 
 def _explain_unplaced(view: View, framework: FrameworkEntry, progress: Progress, instances: str) -> tuple[str, str]:

@@ -25,6 +25,9 @@ class JobEnded(Unavailable):
 _NEW_IN_0_8: dict[type[Struct], str] = {
     instructions.Describe: "updating a job's name or comment",
     instructions.Reopen: "requeueing a task that has ended",
+    instructions.Backfill: "a backfill",
+    instructions.CancelBackfill: "a backfill",
+    instructions.Rerun: "the rerun of a colleague's cron job",
 }
 
 

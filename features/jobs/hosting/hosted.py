@@ -21,6 +21,7 @@ from mesos_actor.actors.framework_parts.subscription import SUBSCRIPTION
 from mesos_actor.features.jobs.batch.checkpoint_waits import describe_wait
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.cron import Cron
+from mesos_actor.features.jobs.cron_faults import cron_faults
 from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.features.jobs.hosting.restored_updates import RestoredUpdates
 from mesos_actor.features.jobs.hosting.submission import Submission, read_state
@@ -216,28 +217,18 @@ def _batch_progress(batch: Batch) -> Progress:
 def _cron_progress(cron: Cron, now_us: int) -> Progress:
     ended = [run for run in cron.runs.values() if run.outcome and state_of_outcome(run.outcome) != "skipped"]
     done = sum(run.outcome == "finished" for run in ended)
-    text = cron.problem
-    if not text and ended and ended[-1].outcome != "finished" and not ended[-1].replaced_by:
-        text = f"run {ended[-1].number} {ended[-1].outcome}"
-
     next_s = 0
-    faults = []
     if not cron.is_paused:
         next_s = cron.schedule.next_s(max(cron.cursor.handled_s, now_us // 1_000_000))
-        if overdue := cron.find_overdue_run():
-            text = f"run {overdue.number} of {cron.schedule.text(overdue.scheduled_s)} has not ended"
-            faults.append(Fault("run-failed", task_id=overdue.framework_id, text=text))
-        elif text:
-            faults.append(Fault("run-failed", text=_cut(text)))
 
     return Progress(
-        running=len(cron.active()),
+        running=sum(not run.is_queued for run in cron.active()),
         done=done,
         failed=len(ended) - done,
         schedule=_cut(f"{cron.spec.timing.schedule} {cron.spec.timing.time_zone}"),
         next_run_us=next_s * 1_000_000,
         paused=HELD_BY_RESTORE if cron.restore.is_held else "",
-        faults=tuple(faults),
+        faults=tuple(cron_faults(cron, now_us // 1_000_000)),
     )
 
 

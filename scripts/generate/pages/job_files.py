@@ -89,6 +89,7 @@ EXAMPLES = {
     "time_zone": '"Europe/Berlin"',
     "overlap": '"replace"',
     "starting_deadline": '"10m"',
+    "notify_every_run": "true",
     "history": "10",
     "command": '["python3", "map.py"]',
     "shell": '"sort in | uniq"',

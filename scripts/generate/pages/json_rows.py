@@ -8,7 +8,7 @@ from types import ModuleType, NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from mesos_actor.features.jobs.report import record
-from mesos_actor.protocol.rows import Amounts, JsonObject, cluster, explanations, hosts, jobs, queue, tasks
+from mesos_actor.protocol.rows import Amounts, JsonObject, backfills, cluster, explanations, hosts, jobs, queue, tasks
 from mesos_actor.simulation.what_if import report
 from scripts.generate.pages.source import NOTE, fields_of, table, tree
 
@@ -18,6 +18,7 @@ PRINTED: dict[str, Any] = {
     "submit FILE": jobs.Applied,
     "apply FILE": list[jobs.Applied],
     "wait JOB": list[jobs.AwaitedJob],
+    "cron backfill": backfills.Backfill,
     "show JOB": explanations.Description,
     "tasks": list[tasks.TaskRow],
     "hosts": list[hosts.HostRow],
@@ -103,7 +104,14 @@ def _sections(module: ModuleType) -> Iterator[str]:
 def page() -> str:
     commands = [(f"`{command}`", _type_text(kind)) for command, kind in PRINTED.items()]
     lines = [NOTE, OPENING, *table(("command", "prints"), *commands)]
-    subjects = {"Jobs": jobs, "Tasks": tasks, "Hosts": hosts, "The cluster": cluster, "Explanations": explanations}
+    subjects = {
+        "Jobs": jobs,
+        "Backfills": backfills,
+        "Tasks": tasks,
+        "Hosts": hosts,
+        "The cluster": cluster,
+        "Explanations": explanations,
+    }
     subjects["The report of a job"] = record
     subjects["The queue"] = queue
     subjects["Replays"] = report

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from itertools import pairwise
 from zoneinfo import ZoneInfo
 
 from mesos_actor.actors.actor import SECOND_US
@@ -22,6 +23,7 @@ from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.simulation.cluster.stage import Stage
 from mesos_actor.simulation.cluster.workload import KeepSchedule
 from mesos_actor.simulation.judge.record import NEVER, JobTrace, Record
+from mesos_actor.simulation.judge.schedules import scheduled_s
 from mesos_actor.simulation.world.world import InvariantViolation
 
 USER = "cora"
@@ -34,11 +36,16 @@ RERUN_S = 70
 """The duration of a rerun, which is so long that the next run may fall due meanwhile."""
 NOTICE_S = 3
 """The longest delay until the record has a job's end, or this user has the answer to a request."""
+_PLAIN_INSTRUCTIONS: dict[str, instructions.AnyInstruction] = {
+    "suspend": instructions.Suspend(),
+    "resume": instructions.Resume(),
+    "cancel": instructions.CancelBackfill(),
+}
 
 
 class CronUser:
-    """A simulated user who applies the cron job of `step`, suspends the job for a while, reruns a run, and removes the
-    job when the faults end.
+    """A simulated user who applies the cron job of `step`, suspends the job for a while, reruns a run, has past
+    times run, and removes the job when the faults end. The judge checks the backfill.
     """
 
     def __init__(self, sim: Stage, step: KeepSchedule) -> None:
@@ -76,12 +83,20 @@ class CronUser:
             if world.plan.calm:
                 self._send("remove")
                 return
-            for verb, due_us in zip(("suspend", "resume"), self._step.suspended_us, strict=False):
+            for verb, due_us in self._planned_us().items():
                 if verb not in self._sent_s and due_us <= world.elapsed_us:
                     self._send(verb)
                     break
             self._advance_rerun()
         world.schedule.after(SECOND_US, self._advance)
+
+    def _planned_us(self) -> dict[str, int]:
+        step = self._step
+        planned_us = dict(zip(("suspend", "resume"), step.suspended_us, strict=False))
+        planned_us.update(zip(("backfill", "repeat"), step.backfill_us, strict=False))
+        if step.cancel_backfill_us is not None:
+            planned_us["cancel"] = step.cancel_backfill_us
+        return planned_us
 
     def _advance_rerun(self) -> None:
         """Submit a rerun, and then hand it to the cron job, as `submit --again` does."""
@@ -94,7 +109,7 @@ class CronUser:
         elif self._repeated is None:
             self._repeated = next((run for run in self._runs(self._sim.read_record()) if run.outcome), None)
             if self._repeated:
-                self._send("rerun")
+                self._send("adopt" if self._step.cron_reruns else "rerun")
 
     def _runs(self, record: Record) -> list[JobTrace]:
         return [job for job in record.jobs if job.cron_id and job.cron_id == self._job_id and job.ids]
@@ -106,12 +121,8 @@ class CronUser:
     def _request(self, verb: str, operation_id: OperationId) -> Message:
         if verb == "remove":
             return Teardown(self._job_id, operation_id, "removed")
-        if self._repeated and verb == "adopt":
-            adoption = instructions.AdoptRerun(self._id_from("rerun"), self._repeated.ids[0])
-            return Instruct(operation_id, self._job_id, instructions.encode(adoption))
-        if verb in ("suspend", "resume"):
-            request = instructions.Suspend() if verb == "suspend" else instructions.Resume()
-            return Instruct(operation_id, self._job_id, instructions.encode(request))
+        if instruction := self._instruction(verb):
+            return Instruct(operation_id, self._job_id, instructions.encode(instruction))
 
         step = self._step
         task = {"name": "t", "command": ["sleep", f"{step.seconds:g}"], "cpus": 0.25, "mem": 32}
@@ -130,6 +141,24 @@ class CronUser:
             submission = Submission("batch", {"name": step.name, "task": [task]}, labels)
         return submission.message(operation_id, make_scheduler(CronSchedule, submission))
 
+    def _instruction(self, verb: str) -> instructions.AnyInstruction | None:
+        step = self._step
+        if verb in ("backfill", "repeat"):
+            until_s = int(self._sim.read_record().epoch_s + self._sent_s["backfill"])
+            since_s = until_s - 60 * step.backfill_times * step.every_minutes
+            return instructions.Backfill(
+                since_s, until_s, step.backfill_limit, step.backfill_again and verb == "repeat"
+            )
+
+        if self._repeated and verb == "adopt":
+            run_id = self._repeated.ids[0]
+            if not step.cron_reruns:
+                return instructions.AdoptRerun(self._id_from("rerun"), run_id)
+            scheduled_s = int(datetime.fromisoformat(self._repeated.scheduled).timestamp())
+            return instructions.Rerun(run_id, run_id, scheduled_s, {"t": {"command": ["sleep", str(RERUN_S)]}})
+
+        return _PLAIN_INSTRUCTIONS.get(verb)
+
     # -- the verdict --------------------------------------------------------------------------------------------------
 
     def _check(self) -> None:
@@ -140,8 +169,11 @@ class CronUser:
         due_times_s = self._due_times_s(record)
         runs: dict[float, JobTrace] = {}
         reruns = [run for run in self._runs(record) if run.is_rerun]
+        backfill_s = self._sent_s.get("backfill", NEVER)
         for run in (run for run in self._runs(record) if not run.is_rerun):
-            due_s = datetime.fromisoformat(run.scheduled).timestamp() - record.epoch_s
+            due_s = scheduled_s(run, record.epoch_s)
+            if due_s <= backfill_s <= run.submitted_s:
+                continue  # it may be the backfill's
             if due_s not in due_times_s or run.submitted_s < due_s:
                 yield f"has submitted a run for {run.scheduled} at {run.submitted_s:.1f} s, which was not due"
             if due_s in runs or len(run.ids) > 1:
@@ -156,10 +188,30 @@ class CronUser:
                 yield f"has submitted its run for {run.scheduled} while an earlier run was active"
             runs[due_s] = run
 
-        for due_s in due_times_s:
-            is_prompt = due_s in runs and runs[due_s].submitted_s <= due_s + PROMPT_S
-            if not is_prompt and self._must_run(due_s, [*runs.values(), *reruns], record):
-                yield f"was due at {due_s} s, and has submitted no run within {PROMPT_S} s"
+        every_run = self._runs(record)
+        first_run_s = {scheduled_s(run, record.epoch_s): run.submitted_s for run in reversed(every_run)}
+        for due_s, next_s in pairwise([*due_times_s, NEVER]):
+            start_s = self._turn_s(due_s, every_run, record)
+            may_be_dropped = start_s + PROMPT_S >= min(next_s, due_s + self._step.starting_deadline_s)
+            if may_be_dropped and self._step.overlap != "queue":
+                continue
+            if first_run_s.get(due_s, NEVER) > start_s + PROMPT_S and self._must_run(due_s, start_s, record):
+                yield f"was due at {due_s} s, and has submitted no run within {PROMPT_S} s of {start_s:.0f} s"
+
+    def _turn_s(self, due_s: float, runs: list[JobTrace], record: Record) -> float:
+        """Return when the runs have ended for which this time may have to wait."""
+        overlap = self._step.overlap
+        if overlap == "allow":
+            return due_s
+
+        turn_s = due_s
+        for run in runs:
+            time_s = scheduled_s(run, record.epoch_s)
+            is_backfill = time_s <= self._sent_s.get("backfill", NEVER) <= run.submitted_s
+            is_ahead = run.submitted_s <= (turn_s if overlap == "queue" or run.is_rerun else due_s) + NOTICE_S
+            if time_s < due_s and is_ahead and (overlap != "replace" or is_backfill):
+                turn_s = max(turn_s, run.ended_s + NOTICE_S)
+        return turn_s
 
     def _due_times_s(self, record: Record) -> list[int]:
         zone = ZoneInfo(self._step.time_zone)
@@ -171,17 +223,14 @@ class CronUser:
             if datetime.fromtimestamp(record.epoch_s + time_s, zone).minute in minutes
         ]
 
-    def _must_run(self, due_s: float, runs: list[JobTrace], record: Record) -> bool:
-        latest_s = due_s + PROMPT_S
+    def _must_run(self, due_s: float, start_s: float, record: Record) -> bool:
+        latest_s = start_s + PROMPT_S
         if due_s < self._done_s.get("apply", NEVER) + NOTICE_S or latest_s > self._sent_s.get("remove", record.end_s):
             return False
         if self._sent_s.get("suspend", NEVER) <= latest_s and due_s <= self._done_s.get("resume", NEVER):
             return False
 
         # An agent's trouble matters only if a run has to end first, and `replace` waits for that.
-        earlier = [run for run in runs if run.submitted_s < due_s <= run.ended_s + NOTICE_S]
-        if earlier and self._step.overlap == "skip":
-            return False
         agents = set() if self._step.overlap != "allow" else {host.name for host in record.hosts}
         troubles = (trouble for trouble in record.troubles if trouble.host not in agents)
         return not any(trouble.start_s <= latest_s and due_s <= trouble.end_s + RECOVERY_S for trouble in troubles)

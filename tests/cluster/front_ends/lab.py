@@ -265,13 +265,14 @@ def _apply(trial: Trial, file: dict[str, Any]) -> None:
     _type(trial, "apply", trial.cluster.write_file("job.json", json.dumps(file | {"name": trial.name})))
 
 
-def _batch(trial: Trial, line: Program, keys: Keys, **timing: str) -> None:
+def _batch(trial: Trial, line: Program, keys: Keys, **timing: object) -> None:
     of_job, of_task = _split(keys)
     _apply(trial, of_job | timing | {"task": [of_task | {"name": "t"} | _as_key(line)]})
 
 
 def _cron(trial: Trial, line: Program, keys: Keys) -> None:
-    _batch(trial, line, keys, schedule="0 0 29 2 *")
+    notices = {"notify_every_run": True} if "notify" in keys else {}
+    _batch(trial, line, keys, schedule="0 0 29 2 *", **notices)
     _type(trial, "cron", "trigger", trial.name)
 
 

@@ -54,7 +54,8 @@ def test_every_kind_of_job_starts_in_its_folder_and_tells_of_its_end(bare: Clust
     assert bare.ok("exec", "web", "--", "cat", "conf") == "new"
     bare.ok("service", "remove", "web")
 
-    cron = f'name = "cron"\nnotify = "ann"\nschedule = "@yearly"\n[[task]]\nname = "t"\nshell = "grep new conf"\n{KEYS}'
+    cron = 'name = "cron"\nnotify = "ann"\nnotify_every_run = true\nschedule = "@yearly"\n'
+    cron += f'[[task]]\nname = "t"\nshell = "grep new conf"\n{KEYS}'
     bare.ok("apply", bare.write_file("cron.toml", cron))
     bare.ok("cron", "trigger", "cron")
     assert bare.spawn_program("python", [sys.executable, "-c", PROGRAM], None).ended().status == 0

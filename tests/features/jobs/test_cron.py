@@ -15,39 +15,17 @@ from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.testing import InvariantViolation, SimCluster, cluster
-from tests.features.jobs.job_cluster import instruct, rows, submit
-
-
-def spec(lasts_s: int = 1, **fields: Any) -> dict[str, Any]:
-    return {"name": "c", "schedule": "* * * * *", "task": [{"name": "t", "command": ["sleep", str(lasts_s)]}], **fields}
-
-
-def started(lasts_s: int = 1, **fields: Any) -> tuple[SimCluster, FrameworkId]:
-    """Return a cluster at 30 s past a full minute, and its new cron job."""
-    sim = cluster(agents=1)
-    sim.run((30 - sim.world.now_us / 1e6) % 60)
-    job = submit(sim, "cron", spec(lasts_s, **fields))
-    instruct(sim, job)
-    return sim, job
-
-
-def outcomes(sim: SimCluster, job: FrameworkId) -> list[str]:
-    return [run["outcome"] for run in instruct(sim, job)["runs"]]
-
-
-def outage(sim: SimCluster, lasts_s: float) -> None:
-    sim.master.crash()
-    sim.run(lasts_s)
-    sim.master.start()
-    sim.run(20)
+from mesos_actor.testing import InvariantViolation
+from tests.features.jobs.cron_cluster import outage, outcomes, spec, started
+from tests.features.jobs.job_cluster import instruct, rows
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("overlap", "expected"),
     [
-        ("skip", ["finished", "skipped: run 1 was still active", ""]),
+        ("skip", ["finished", "finished", ""]),
+        ("queue", ["finished", "finished", ""]),
         ("allow", ["finished", "finished", ""]),
         ("replace", ["cancelled: replaced by run 2", "cancelled: replaced by run 3", ""]),
     ],
@@ -79,7 +57,7 @@ def test_status_names_the_run_that_keeps_later_runs_from_starting(fields: dict[s
     sim.run(1_200)
     run_id = FrameworkId(instruct(sim, job)["runs"][0]["framework_id"])
     (problem,) = skip_problems()
-    assert problem["title"] == "The runs of c are being skipped"
+    assert problem["title"] == "A run of c holds the later runs back"
     assert problem["text"].startswith("Run 1 of ")
     assert problem["command"] == f"mesos-actor cancel {id_number(run_id)}"
 
@@ -157,7 +135,7 @@ def test_daylight_saving_time_neither_drops_nor_doubles_a_run(expression: str, a
     [
         *(("schedule", text) for text in ("", "* * * * * *", "61 * * * *", "0 0 30 2 *", "*/0 * * * *", "@reboot")),
         *(("time_zone", text) for text in ("", "Mars/Olympus", "Europe", "/etc/passwd", "../UTC", "zone.tab")),
-        ("overlap", "queue"),
+        ("overlap", "wait"),
         ("history", 0),
         ("starting_deadline", "1s"),
     ],

@@ -20,6 +20,8 @@ LINE = "echo done"
 """The job's command. It prints `done` only if the key has had its effect."""
 ADDED_BY_ADMISSION = {"hidden_env", "requires_volumes"}
 """The new keys that no user writes. They are added only once the upgrade is finished, so no job is refused."""
+OF_CRON_JOBS = {"notify_every_run"}
+"""The new keys that no batch can have, and that no host sees. tests/features/jobs/test_backfills.py has their gate."""
 
 
 def find_new_keys() -> set[str]:
@@ -30,7 +32,7 @@ def find_new_keys() -> set[str]:
         for field in table.fields
         if any(f"{base.__name__}.{field.name}" in releases.ADDITIONS for base in table.cls.__mro__)
     }
-    return added - ADDED_BY_ADMISSION
+    return added - ADDED_BY_ADMISSION - OF_CRON_JOBS
 
 
 def check_keys() -> None:

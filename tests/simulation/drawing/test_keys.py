@@ -44,7 +44,7 @@ NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
     UpdateSpec: set(),
     # These say where the number is read. What follows from the number is drawn.
     ScaleTable: {"https", "command", "shell", "json", "metric", "job", "port", "headers", "timeout"},
-    CronTiming: {"history"},
+    CronTiming: {"history", "notify_every_run"},
     # These say how a provider is called, and how a machine joins.
     PoolFile: {"setup", "program", "masters", "slurm", "ec2"},
     instructions.Update: set(),
@@ -131,8 +131,14 @@ def test_each_request_that_a_job_takes_is_drawn(kind: str) -> None:
     for work in drawn():
         names = {step.file["name"] for step in work if isinstance(step, workload.RunJob) and step.kind == kind}
         given |= {step.order.verb() for step in work if isinstance(step, workload.OrderJob) and step.job in names}
-        if kind == "cron" and any(isinstance(step, workload.KeepSchedule) and step.rerun_us for step in work):
-            given.add("adoptrerun")  # its user sends the request, which needs the ids of two runs
+        # Their user sends these requests, which need the ids of runs or the present time.
+        for step in (step for step in work if kind == "cron" and isinstance(step, workload.KeepSchedule)):
+            drawn_for = {
+                "rerun" if step.cron_reruns else "adoptrerun": step.rerun_us,
+                "backfill": step.backfill_us,
+                "cancelbackfill": step.cancel_backfill_us,
+            }
+            given |= {verb for verb, time_us in drawn_for.items() if time_us}
 
     assert taken - QUESTIONS == given
 

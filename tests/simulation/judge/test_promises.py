@@ -16,6 +16,7 @@ from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.simulation.judge.promises import SLOW_CAUSES, Exemption, Promise
 from mesos_actor.simulation.judge.record import (
     NEVER,
+    BackfillRequest,
     CronJob,
     EndedBy,
     FileLoss,
@@ -133,6 +134,12 @@ def sweep_stays_on_a_slow_disk() -> Record:
 def with_idle_cron_job() -> Record:
     cron = CronJob(job_id="tick", name="tick", schedule="* * * * *", time_zone="UTC", overlaps={"skip"}, accepted_s=0)
     return replace(good_day(), cron_jobs=[cron])
+
+
+def with_forgotten_backfill() -> Record:
+    record = with_idle_cron_job()
+    request = BackfillRequest(sent_s=1, done_s=2, since_s=-600, until_s=0, max_running=1, again=False)
+    return replace(record, cron_jobs=[replace(record.cron_jobs[0], backfills=[request])])
 
 
 def edited(record: Record, removed: list[Process], *added: Process) -> Record:
@@ -283,6 +290,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.PULLS_ARE_AWAITED, lambda: with_ended_pull(is_given_up=True)),
     (Promise.PULLS_ARE_AWAITED, lambda: with_ended_pull(killed_by=EndedBy.SCHEDULER)),
     (Promise.SCHEDULES_ARE_KEPT, with_idle_cron_job),
+    (Promise.BACKFILLS_ARE_EXACT, with_forgotten_backfill),
     (Promise.SWEEPS_GO_ON, lambda: edited(sweep_day(), of(sweep_day(), "sweep")[-1:])),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(sweep_day(), "sweep", -1, signalled_s=17, ended_by=EndedBy.SCHEDULER)),
     (Promise.STOPS_ARE_ORDERLY, cut_off_in_an_orderly_stop),

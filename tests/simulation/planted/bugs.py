@@ -1005,6 +1005,22 @@ OF_RESTARTS = (
         new="            if task_id not in gang.starting:\n                self._kill(task_id)\n",
     ),
     Bug(
+        "backfill-forgets-finished-times",
+        "jobs",
+        "A backfill that is repeated after a change of leader runs its finished times again.",
+        "features.jobs.cron",
+        old="self.persist(_FINISHED, msgspec.json.encode(self.finished.record))",
+        new="pass",
+    ),
+    Bug(
+        "queue-takes-newest-first",
+        "jobs",
+        "After an outage, a cron job with a queue runs its latest time before the earlier ones.",
+        "features.jobs.cron",
+        old="self._release(scheduled[0])",
+        new="self._release(scheduled[-1])",
+    ),
+    Bug(
         "cron-forgets-active-runs",
         "jobs",
         "After a change of leader, a cron job under `skip` starts a run beside the one that is still active.",

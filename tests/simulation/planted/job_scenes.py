@@ -348,6 +348,25 @@ def instance_crashes_long_after_a_crash_loop() -> SimCluster:
     return sim
 
 
+@shows("backfill-forgets-finished-times")
+def master_restarts_before_a_backfill_is_repeated() -> SimCluster:
+    sim = hosts("cpus:2")
+    sim.play([workload.KeepSchedule(0, "minutely", backfill_us=(5_000_000, 45_000_000), backfill_limit=2)])
+    restart_master(sim, 25)
+    sim.run(60)
+    return sim
+
+
+@shows("queue-takes-newest-first")
+def master_is_down_for_three_times_of_a_queue() -> SimCluster:
+    sim = hosts("cpus:2")
+    sim.play([workload.KeepSchedule(0, "minutely", overlap="queue")])
+    sim.until(sim.ledger, within_s=100)
+    sim.faults.crash("master", at_s=sim.now_s + 10, restart_after_s=180)
+    sim.run(230)
+    return sim
+
+
 @shows("cron-forgets-active-runs")
 def master_restarts_under_a_long_cron_run() -> SimCluster:
     sim = hosts("cpus:2")

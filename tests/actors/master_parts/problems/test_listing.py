@@ -91,7 +91,7 @@ def test_a_batch_that_cannot_start_and_a_failed_cron_run_are_warnings() -> None:
 
     assert titles(sim) == [
         ("warning", "batch-starved", "big has no running task"),
-        ("warning", "cron-run-failed", "The last run of report did not finish"),
+        ("warning", "cron-run-failed", "A run of report did not finish"),
     ]
 
 

@@ -108,8 +108,8 @@ def task_error(task: Task) -> str | None:
         problem = id_error(task.executor.executor_id)
         if task.executor.command.expands or task.executor.command.templates:
             problem = "An executor's command cannot have 'expands' or 'templates'"
-        if task.executor.command.checkpoint is not None:
-            problem = "An executor's command cannot have a 'checkpoint'"
+        if task.executor.command.has_folders:
+            problem = "An executor's command cannot have a 'checkpoint', or 'handed' folders"
     return problem
 
 

@@ -64,6 +64,7 @@ from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import Address, Node
 from mesos_actor.protocol.job_keys import LIMITED_PRINCIPAL
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checkpoints import HANDED_QUERY
 from mesos_actor.protocol.messages.checkpoints import HOSTS_QUERY as CHECKPOINT_HOSTS_QUERY
 from mesos_actor.protocol.messages.checkpoints import QUERY as CHECKPOINTS_QUERY
 from mesos_actor.protocol.messages.registry import AppendAudit, FrameworkRecord, Leading, ProposalRefused
@@ -176,6 +177,7 @@ class LeaderTerm:
 
         self.operators.add_query(RELEASE_QUERY, (list_release, number_position))
         self.operators.add_query(CHECKPOINTS_QUERY, (self.checkpoints.query, number_position))
+        self.operators.add_query(HANDED_QUERY, (self.checkpoints.query_handed, number_position))
         self.operators.add_query(CHECKPOINT_HOSTS_QUERY, (self.checkpoints.query_hosts, number_position))
         kernel_parts = [part for part in vars(self).values() if isinstance(part, TermPart)]
         self.composition.add(

@@ -216,7 +216,7 @@ class Saver(ResultKeeper):
             # A task that a drain has stopped runs again elsewhere, and the next attempt inherits a checkpoint.
             if not run.stream.running_since_us or run.killed_by == DRAIN:
                 return
-            skipped += (command.checkpoint.path,) if command.checkpoint else ()
+            skipped += (command.checkpoint.path,) if command.checkpoint and command.checkpoint.is_resumable else ()
 
         sandbox = Sandbox(run.framework_id, run.container_id, run.task.task_id, self._owner_of(run.framework_id))
         self._leftovers.put(ctx, LeftoverSandbox(sandbox, skipped))

@@ -1,4 +1,5 @@
-"""Merges the parts of a checkpoint on one disk, by hard links: nothing is copied, and the parts stay as they are.
+"""Merges the parts of a checkpoint, or handed-on folders, on one disk by hard links: nothing is copied, and the parts
+stay as they are.
 
 Tasks have filled all these directories. So each step names one entry of an open directory, and follows no link.
 """
@@ -9,7 +10,7 @@ import contextlib
 import os
 import secrets
 import stat
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from mesos_actor.isolation.disk.deletions import LIST_NAME, apply_deletions, find_deletions, write_list
@@ -18,6 +19,7 @@ from mesos_actor.isolation.inside import closed_after, remove_all
 from mesos_actor.isolation.transfer.records import MAX_DEPTH
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_ACCESS_LIST = "system.posix_acl_access"
 
 
 def merge_directories(target: Path, sources: Sequence[Path], *, has_peers: bool = False) -> None:
@@ -35,6 +37,31 @@ def merge_directories(target: Path, sources: Sequence[Path], *, has_peers: bool 
         if sources or has_peers:
             sync_tree(target, changed_since_s=0)
         write_list(into, is_wanted=has_peers)  # only now, or a file that a power cut has taken would count as deleted
+
+
+def link_folders(target: Path, folders: Mapping[str, Path], *, protects_files: bool) -> None:
+    """Give each folder's entries a place `GROUP/INDEX` in the new directory `target`. With `protects_files`, the files
+    lose their rights to write, in the folders too, because they are the same files. Raises OSError."""
+    for path, folder in folders.items():
+        (target / path).mkdir(parents=True, exist_ok=True)
+        with (
+            closed_after(os.open(folder, _DIRECTORY)) as source,
+            closed_after(os.open(target / path, _DIRECTORY)) as into,
+        ):
+            _merge(source, into, is_new=True, depth=0)
+            # The top of a folder is closed to other users. Here that is left to `target`, since the reader's image may
+            # have another user than the writer's.
+            if _ACCESS_LIST in os.listxattr(into):
+                os.removexattr(into, _ACCESS_LIST)
+            os.fchmod(into, 0o755)
+    for group in {path.partition("/")[0] for path in folders}:
+        (target / group).chmod(0o755)
+
+    for _, _, names, directory in os.fwalk(target) if protects_files else ():
+        for name in names:
+            about = os.lstat(name, dir_fd=directory)
+            if stat.S_ISREG(about.st_mode):
+                os.chmod(name, stat.S_IMODE(about.st_mode) & ~0o222, dir_fd=directory, follow_symlinks=False)
 
 
 def _merge(source: int, target: int, *, is_new: bool, depth: int) -> None:

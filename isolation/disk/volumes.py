@@ -13,17 +13,18 @@ from functools import partial
 from pathlib import Path
 
 from mesos_actor.isolation.disk.limit import FIRST_VOLUME_PROJECT, HEADROOM_BYTES, LAST_VOLUME_PROJECT
-from mesos_actor.isolation.disk.merging import merge_directories
+from mesos_actor.isolation.disk.merging import link_folders, merge_directories
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.disk.usage import measured
 from mesos_actor.isolation.inside import closed_after, remove_tree
 from mesos_actor.isolation.pipeline.volumes import directory_of
+from mesos_actor.isolation.pipeline.working_directory import can_mount_for_tasks
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.checkpoints import LIVE, DirectoriesMerged, LinkFolders, MergeDirectories
 from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
-from mesos_actor.protocol.messages.checkpoints import DirectoriesMerged, MergeDirectories
-from mesos_actor.protocol.messages.operations import TendVolume, VolumeTended
+from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import checkpointed
@@ -31,7 +32,7 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.store import sync_directory
 from mesos_actor.runtime.system.threads import Threads
 
-ACCEPTS: Mapping[type[Message], Sender] = {TendVolume: Sender.PORT, MergeDirectories: Sender.PORT}
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((TendVolume, MergeDirectories, LinkFolders), Sender.PORT)
 """The messages that this port accepts, and who may send each."""
 
 
@@ -63,9 +64,11 @@ class VolumesPort:
         self._threads = Threads(1, "volumes")  # the port may have been closed before
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if not (may_send(ACCEPTS, principal, message) and isinstance(message, TendVolume | MergeDirectories)):
+        if not (
+            may_send(ACCEPTS, principal, message) and isinstance(message, TendVolume | MergeDirectories | LinkFolders)
+        ):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
-        elif isinstance(message, MergeDirectories):
+        elif isinstance(message, MergeDirectories | LinkFolders):
             self._threads.run(
                 partial(self._merge, message), partial(self._outlet.send, sender), message.target.volume_id
             )
@@ -82,14 +85,19 @@ class VolumesPort:
         self._busy.discard(answer.request)
         self._outlet.send(agent, answer)
 
-    def _merge(self, request: MergeDirectories) -> DirectoriesMerged:
+    def _merge(self, request: MergeDirectories | LinkFolders) -> DirectoriesMerged:
         error = self._tend(TendVolume("create", request.target)).error
         if error:
             return DirectoriesMerged(request.target, error)
 
         try:
-            sources = [directory_of(self._work_dir, source) for source in request.sources]
-            merge_directories(directory_of(self._work_dir, request.target), sources, has_peers=request.has_peers)
+            target = directory_of(self._work_dir, request.target)
+            if isinstance(request, LinkFolders):
+                folders = {path: directory_of(self._work_dir, folder) for path, folder in request.folders.items()}
+                link_folders(target, folders, protects_files=not can_mount_for_tasks())
+            else:
+                sources = [directory_of(self._work_dir, source) for source in request.sources]
+                merge_directories(target, sources, has_peers=request.has_peers)
         except (InvalidInput, OSError) as failure:
             return DirectoriesMerged(request.target, str(failure))
         return DirectoriesMerged(request.target)
@@ -106,7 +114,8 @@ class VolumesPort:
                 for folder in (*reversed(path.parents[:3]), path):  # not the disk itself, which must exist
                     if not folder.is_dir():
                         folder.mkdir(mode=0o700 if folder == path else 0o711, exist_ok=True)
-                        sync_directory(folder.parent)
+                        if folder != path or not _is_synced_later(request.directory):
+                            sync_directory(folder.parent)
             elif os.path.lexists(path):
                 if not remove_tree(path, lambda: self._threads.is_closed):
                     return VolumeTended(request, f"{path} cannot be removed")
@@ -118,6 +127,11 @@ class VolumesPort:
     def close(self) -> None:
         """Abandon the work in progress, which the agent asks for again after its restart."""
         self._threads.close()
+
+
+def _is_synced_later(directory: VolumeDirectory) -> bool:
+    """A copy of parts ends with one sync for all its directories, and a task's links need none."""
+    return directory.role == CHECKPOINTS and directory.version != LIVE
 
 
 def limit_directory(path: Path, limit_bytes: int) -> None:

@@ -51,7 +51,7 @@ from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.isolation.pipeline.records import ExecContexts
 from mesos_actor.isolation.pipeline.stubs import Stubs
 from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, STUBS, missing_locales, raised_limits
-from mesos_actor.isolation.pipeline.volumes import link_volumes, make_group_volumes, prepare_checkpoint
+from mesos_actor.isolation.pipeline.volumes import link_volumes, make_group_volumes, prepare_checkpoint, prepare_handed
 from mesos_actor.isolation.pipeline.working_directory import (
     has_own_directory,
     remove_earlier_copy,
@@ -169,7 +169,7 @@ class Preparation:
 
     def is_slow(self, launch: LaunchContainer) -> bool:
         """Whether the launch must be prepared on a thread. A running task can hold a volume's lock for any time."""
-        if launch.command.checkpoint or any(launch.team_name or volume.directory.root for volume in launch.volumes):
+        if launch.command.has_folders or any(launch.team_name or volume.directory.root for volume in launch.volumes):
             return True
 
         container = launch.command.container
@@ -222,6 +222,11 @@ class Preparation:
                 prepare_checkpoint(launch, sandbox.path)
             except (InvalidInput, OSError) as error:
                 raise IsolatorError("sandbox", f"checkpoint: {error}") from None
+        if launch.command.handed is not None:
+            try:
+                prepare_handed(launch, sandbox.path)
+            except (InvalidInput, OSError) as error:
+                raise IsolatorError("sandbox", f"files_from: {error}") from None
         if launch.volumes and not launch.command.image:
             try:
                 link_volumes(launch, sandbox.path)

@@ -24,6 +24,7 @@ from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
 from mesos_actor.protocol.messages.values import GroupVolume
+from mesos_actor.protocol.messages.values.commands import HANDED
 
 GROUP_PREFIX = "volume-"
 """The start of the name of a group's volume in the first task's sandbox."""
@@ -132,16 +133,34 @@ def sandbox_owner(sandbox: str) -> tuple[int, int] | None:
 
 def prepare_checkpoint(launch: LaunchContainer, sandbox: str) -> None:
     """Note the launch's checkpoint folder, and keep its name free in the sandbox. Raises InvalidInput, OSError."""
-    (volume,) = (volume for volume in launch.volumes if volume.directory.role == CHECKPOINTS)
+    (volume,) = (volume for volume in launch.volumes if volume.directory.role == CHECKPOINTS and not volume.read_only)
     write_link(sandbox, CheckpointLink(volume.path, str(directory_of(Path(sandbox).parents[2], volume.directory))))
 
     sent = Path(sandbox, directory_name("path", volume.path))
     if os.path.lexists(sent):
         sent.rename(f"{sent}.sent")
+        kind = "checkpoint" if launch.command.checkpoint and launch.command.checkpoint.is_resumable else "handed-on"
         add_warning(
             sandbox,
-            f"{volume.path} is the checkpoint folder, so what was sent under that name is in {volume.path}.sent",
+            f"{volume.path} is the {kind} folder, so what was sent under that name is in {volume.path}.sent",
         )
+
+
+def handed_directory(launch: LaunchContainer, sandbox: str) -> Path:
+    """Return the directory with the links to the launch's handed-on folders."""
+    (volume,) = (volume for volume in launch.volumes if volume.directory.role == CHECKPOINTS and volume.read_only)
+    return directory_of(Path(sandbox).parents[2], volume.directory)
+
+
+def prepare_handed(launch: LaunchContainer, sandbox: str) -> None:
+    """Let the sandbox's user enter the handed-on folders. Raises InvalidInput, OSError."""
+    directory = handed_directory(launch, sandbox)
+    place = Path(sandbox, HANDED)
+    if os.path.lexists(place) and not (place.is_symlink() and place.readlink() == directory):
+        raise InvalidInput(
+            f"the files of earlier steps go to `{HANDED}`, and the job sends that name too; rename yours"
+        )
+    os.chown(directory, *sandbox_owner(sandbox) or (-1, -1))
 
 
 def link_volumes(launch: LaunchContainer, sandbox: str) -> None:

@@ -6,6 +6,7 @@
   a link to it. Other tasks, and so all that Mesos frameworks start, run beside their `stdout` and `stderr`.
 - A task with a workdir or a checkpoint sees its sandbox at FIXED_PATH, so that a path which one attempt has stored is
   valid in the next. An image has a fixed path anyway.
+- Handed-on folders are read-only.
 
 This is the last step of a preparation, so that no other step writes through WORK, which the task's user can replace.
 """
@@ -30,7 +31,7 @@ from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH, WORK
 from mesos_actor.isolation.pipeline.command import directory_of, shell_of
 from mesos_actor.isolation.pipeline.isolator import Contribution
 from mesos_actor.isolation.pipeline.own_view import has_own_mounts_on_host
-from mesos_actor.isolation.pipeline.volumes import GROUP_PREFIX, source_of
+from mesos_actor.isolation.pipeline.volumes import GROUP_PREFIX, handed_directory, source_of
 from mesos_actor.isolation.privacy.plan import may_mount
 from mesos_actor.protocol.messages.containers import LaunchContainer
 
@@ -45,7 +46,7 @@ _ACCESS_LIST = "system.posix_acl_access"
 
 def has_own_directory(launch: LaunchContainer) -> bool:
     """Whether `with_working_directory` applies to the launch."""
-    return not launch.executor and (_has_workdir(launch) or launch.command.checkpoint is not None)
+    return not launch.executor and (_has_workdir(launch) or launch.command.has_folders)
 
 
 def _has_workdir(launch: LaunchContainer) -> bool:
@@ -75,6 +76,9 @@ def with_working_directory(added: Contribution, launch: LaunchContainer, sandbox
         mount = {"source": sandbox, "within": "", "target": FIXED_PATH, "read_only": False}
         confine["volumes"] = [mount, *confine.get("volumes", ())]
         confine["namespaces"] = list(dict.fromkeys((*confine.get("namespaces", ()), "mount")))
+    if launch.command.handed is not None and can_mount_for_tasks():  # other tasks read the very same files
+        confine["read_only_paths"] = [*confine.get("read_only_paths", ()), str(handed_directory(launch, sandbox))]
+        confine["namespaces"] = list(dict.fromkeys((*confine.get("namespaces", ()), "mount")))
 
     directory = directory_of(launch.command, top + below) or top + below
     if "cwd" in confine:
@@ -101,9 +105,14 @@ def _needs_fixed_path(launch: LaunchContainer, added: Contribution) -> bool:
     return bool(launch.command.checkpoint or launch.volumes) or has_own_mounts_on_host(added)
 
 
+def can_mount_for_tasks() -> bool:
+    """Whether this agent can give a task without an image mounts of its own."""
+    return os.geteuid() == 0 and may_mount()
+
+
 def _provide_mount_point() -> bool:
     """Make FIXED_PATH on the host, and return whether this agent can mount there. Raises OSError."""
-    if os.geteuid() != 0 or not may_mount():
+    if not can_mount_for_tasks():
         return False
 
     try:

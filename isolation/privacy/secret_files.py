@@ -184,7 +184,7 @@ class PrivacyCleanup:
     def _admit(self, launch: LaunchContainer) -> LaunchContainer:
         if launch.prefers_private and self._may_hide():
             launch = replace(launch, private=True)
-        if launch.private or launch.secrets or launch.command.uris or launch.command.checkpoint:  # may have a context
+        if launch.private or launch.secrets or launch.command.uris or launch.command.has_folders:  # may have a context
             self._known.add(launch.container_id)
         if launch.secrets:
             self._with_secrets.add(launch.container_id)

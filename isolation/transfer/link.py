@@ -30,6 +30,7 @@ from mesos_actor.isolation.transfer.records import CHUNK_BYTES, Data, Record, Su
 from mesos_actor.isolation.transfer.writing import VolumeWriter
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.flow import MAX_WINDOW_BYTES, Download, Flow
+from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from mesos_actor.protocol.messages.operations import RunTransfer, TransferReport
 from mesos_actor.protocol.space import fit_error
 from mesos_actor.transport.lane import LaneDialer, LaneListener
@@ -145,7 +146,7 @@ def _batches(side: Side) -> Generator[list[Record], None, None]:
     batch_bytes = 0
     copied_bytes = 0
     for volume in side.volumes:
-        for record in read_volume(volume):
+        for record in read_volume(volume, may_be_linked=side.request.move.role == CHECKPOINTS):
             if batch_bytes >= CHUNK_BYTES or len(batch) >= MAX_FRAME_RECORDS:
                 side.update(copied_bytes=copied_bytes)
                 yield batch
@@ -219,18 +220,19 @@ async def receive(side: Side) -> None:
         await side.wait_until(lambda: side.request.peer.is_ready)
 
         decoder = msgpack.Decoder(list[Record])
+        disks = {volume.stat().st_dev: volume for volume in side.volumes}.values()
         with closing(VolumeWriter(side.volumes, owners)) as writer:
             while True:
                 records = decoder.decode(await download.fetch())
                 if not records:
                     break
-                if any(lacking(space_of(volume), side.surroundings.low_bytes)[0] for volume in side.volumes):
+                if any(lacking(space_of(volume), side.surroundings.low_bytes)[0] for volume in disks):
                     raise InvalidInput("its disk has become full; make space there")
                 for record in records:
                     writer.write(record)
             digest = writer.digest()
 
-    for volume in side.volumes:
+    for volume in disks:
         sync_file_system(volume)
     left_out = ", ".join(f"{what} ({times:,})" for what, times in writer.left_out.items())
     side.update(digest=digest, note=left_out and f"the move has left out: {left_out}")

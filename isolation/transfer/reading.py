@@ -9,6 +9,7 @@ import os
 import stat
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
+from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -94,8 +95,10 @@ def survey_volumes(volumes: Sequence[Path], check_wanted: Callable[[], None]) ->
     return survey
 
 
-def read_volume(volume: Path) -> Generator[Record, None, None]:
-    """Yield the records of a volume that nothing writes to. Raises InvalidInput, OSError."""
+def read_volume(volume: Path, *, may_be_linked: bool = False) -> Generator[Record, None, None]:
+    """Yield the records of a volume that nothing writes to. `may_be_linked`: the agent may give its files further names
+    meanwhile, which changes their ctimes. Raises InvalidInput, OSError."""
+    stamp = attrgetter("st_mtime_ns", "st_size") if may_be_linked else attrgetter("st_ctime_ns")
     first_paths: dict[tuple[int, int], bytes] = {}
     table_bytes = 0
     with closed_after(os.open(volume, _HANDLE | os.O_DIRECTORY)) as top:
@@ -113,18 +116,18 @@ def read_volume(volume: Path) -> Generator[Record, None, None]:
                 if table_bytes > MAX_LINK_TABLE_BYTES:
                     raise Uncopyable(f"over {len(first_paths):,} files have hard links; use a backup to move those")
             try:
-                yield from _read_entry(visit, name, kind)
+                yield from _read_entry(visit, name, kind, stamp)
             except OSError as error:
                 raise InvalidInput(f"cannot read {os.fsdecode(visit.path)!r}: {error.strerror}") from None
 
 
-def _read_entry(visit: _Visit, name: bytes, kind: int) -> Iterator[Record]:
+def _read_entry(visit: _Visit, name: bytes, kind: int, stamp: Callable[[os.stat_result], object]) -> Iterator[Record]:
     about = visit.about
     if kind == stat.S_IFREG:
         yield Begin(name, kind, about.st_size)
         with closed_after(os.open(visit.handle, os.O_RDONLY | os.O_CLOEXEC)) as file:
             yield from _read_data(file, about.st_size)
-            if os.fstat(file).st_ctime_ns != about.st_ctime_ns:
+            if stamp(os.fstat(file)) != stamp(about):
                 raise OSError(errno.EBUSY, "a process outside the cluster's tasks is changing it")
     elif kind == stat.S_IFLNK:
         yield Begin(name, kind, link_text=os.readlink(b"", dir_fd=visit.descriptor))

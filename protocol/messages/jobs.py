@@ -307,6 +307,7 @@ FaultKind = Literal[
     "crashing",
     "held-back",
     "checkpoint",
+    "handed-files",
 ]
 
 

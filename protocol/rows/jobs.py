@@ -141,6 +141,8 @@ class JobRow(JobStanding):
     """With `paused`: its start time, or 0."""
     checkpoint_wait: NotRequired[str]
     """Which instance of a batch cannot get its checkpoint now, and why."""
+    files_wait: NotRequired[str]
+    """Whose handed-on files a batch cannot get now, and why."""
     rerun_as: NotRequired[int]
     """In `jobs`: the number of the batch that has run it again."""
     queue: NotRequired[QueueRow]

@@ -285,10 +285,22 @@ def _program_error(command: Command, whose: str) -> str | None:
     return None
 
 
+_HANDED_PATH = re.compile(r"(?!\.\.?/)[^/\0]{1,255}/[0-9]{1,18}").fullmatch
+
+
 def checkpoint_error(name: str) -> str | None:
     """Why a checkpoint folder cannot have this name; None if it can."""
     if not re.fullmatch(r"\w[\w.-]{0,99}", name, re.ASCII) or name.partition(".")[0] in ("stdout", "stderr"):
         return f"{shown(name)} is not the name of a folder at the top of the sandbox; give one such as checkpoints"
+    return None
+
+
+def _folders_error(command: Command, whose: str) -> str | None:
+    if command.checkpoint is not None and (problem := checkpoint_error(command.checkpoint.path)):
+        return f"{whose} has an invalid checkpoint: {problem}"
+    for folder in command.handed or ():
+        if not _HANDED_PATH(folder.path):
+            return f"{whose} gets a folder as {shown(folder.path)}, which is not of the form GROUP/INDEX"
     return None
 
 
@@ -301,8 +313,8 @@ def _surroundings_error(command: Command, whose: str) -> str | None:
         return f"{whose} has invalid 'secrets': {problem}"
     if command.templates and (problem := templates_error(command.templates)):
         return f"{whose} has an invalid template: {problem}"
-    if command.checkpoint is not None and (problem := checkpoint_error(command.checkpoint.path)):
-        return f"{whose} has an invalid checkpoint: {problem}"
+    if command.has_folders and (problem := _folders_error(command, whose)):
+        return problem
     if problem := _cwd_error(command.cwd):
         return f"{whose} has an invalid working directory: {problem}"
     if len(command.uris) > MAX_URIS:

@@ -27,13 +27,13 @@ LENGTH_S = 280
 def draw_training_run(seed: int) -> Trial:
     """Return the run of a seed."""
     rng = random.Random(f"training {seed}")
-    shape = ClusterShape(masters=1, agents=0, machines=_draw_machines(seed))
+    shape = ClusterShape(masters=1, agents=0, machines=draw_machines(seed))
     steps: list[AnyStep] = [RunJob(5 * SECOND_US, _draw_training(rng), "ann")]
 
     faults: list[Timed] = []
     for round_s in ROUNDS_S:
         steps += rng.sample(list(_draw_stops(rng, round_s)), k=rng.choice((1, 2)))
-        faults += (_draw_fault(rng, shape, round_s) for _ in range(rng.choice((0, 1, 1, 2))))
+        faults += (draw_fault(rng, shape, round_s) for _ in range(rng.choice((0, 1, 1, 2))))
 
     work = tuple(sorted(steps, key=lambda step: step.at_us))
     return Trial(
@@ -41,7 +41,7 @@ def draw_training_run(seed: int) -> Trial:
     )
 
 
-def _draw_machines(seed: int) -> tuple[Machine, ...]:
+def draw_machines(seed: int) -> tuple[Machine, ...]:
     """In half of the runs, some hosts refuse checkpoints for a while."""
     rng = random.Random(f"cramped {seed}")
     times_s = rng.choice(((0,), (0, 90, 160, LENGTH_S - 60)))
@@ -71,7 +71,7 @@ def _draw_stops(rng: random.Random, round_s: int) -> Iterator[AnyStep]:
     yield RunJob(at_us, {"name": f"urgent{round_s}", "role": "a", "priority": 1, "task": [tasks]}, "ann")
 
 
-def _draw_fault(rng: random.Random, shape: ClusterShape, round_s: int) -> Timed:
+def draw_fault(rng: random.Random, shape: ClusterShape, round_s: int) -> Timed:
     master, *hosts = shape.hosts()
     at_us = round_s * SECOND_US + rng.randrange(COPY_S * SECOND_US)
     lasts_us = rng.choice((5, 40, 100)) * SECOND_US

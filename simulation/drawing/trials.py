@@ -10,6 +10,7 @@ from mesos_actor.simulation.drawing.days import draw_day
 from mesos_actor.simulation.drawing.guests import draw_guest_run
 from mesos_actor.simulation.drawing.interfaces import draw_interface_run
 from mesos_actor.simulation.drawing.lasting_faults import draw_lasting_fault
+from mesos_actor.simulation.drawing.pipelines import draw_pipeline_run
 from mesos_actor.simulation.drawing.pulls import with_drawn_pulls
 from mesos_actor.simulation.drawing.restores import draw_restore
 from mesos_actor.simulation.drawing.scenes import draw_scene
@@ -28,7 +29,7 @@ GUEST_SHARE = 0.12
 STORE_SHARE = 0.15
 """The share of the remaining busy days that give way to a run with a replicated store."""
 TRAINING_SHARE = 0.1
-"""The share of the busy days after those that give way to a training with a checkpoint."""
+"""The share of the busy days after those that give way to a training with a checkpoint, or to a pipeline."""
 RESTORE_SHARE = 0.07
 """The share of the seeds without a scene or an interface in which a backup is restored."""
 LASTING_SHARE = 0.18
@@ -66,7 +67,7 @@ def draw_trial(seed: int) -> tuple[Trial, Plan]:
     elif random.Random(f"has a store {seed}").random() < STORE_SHARE:
         trial = draw_store_run(seed)
     elif random.Random(f"has a training {seed}").random() < TRAINING_SHARE:
-        trial = draw_training_run(seed)
+        trial = random.Random(f"has steps {seed}").choice((draw_training_run, draw_pipeline_run))(seed)
     else:
         trial = _with_drawn_rate(draw_day(seed))
     return trial, Plan.of(trial.faults)

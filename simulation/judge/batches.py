@@ -20,6 +20,7 @@ from mesos_actor.simulation.judge.facts import (
     Instance,
 )
 from mesos_actor.simulation.judge.files import BatchFile, TaskSection, split_condition
+from mesos_actor.simulation.judge.handed import may_have_lost_files
 from mesos_actor.simulation.judge.needs import may_lack_needs, unknown_volumes
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
@@ -123,6 +124,9 @@ def _excuse_of_repeat(
         if is_short or is_broken or not facts.is_calm(earlier.start_s, later.start_s):
             return Exemption.GANG_RUNS_AGAIN
 
+    makers = facts.of_group(instance.job, group) if group.gang else [earlier]
+    if earlier.has_succeeded and any(may_have_lost_files(facts, group, maker, later.start_s) for maker in makers):
+        return Exemption.FILES_ARE_LOST
     if facts.may_be_given_up(earlier, later.start_s) or facts.may_be_given_up(later, later.start_s):
         return Exemption.END_WAS_NOT_HEARD
     if _is_forgotten_and_released(facts, earlier, later):

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.simulation.judge.files import TaskSection, seconds
+from mesos_actor.simulation.judge.handed import may_have_lost_files
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import CheckpointSite, JobTrace, Process, Trouble, TroubleKind
@@ -20,11 +21,20 @@ def check_checkpoints(facts: Facts) -> Iterator[Breach]:
             processes = facts.of_group(job, group) if group.checkpoint else []
             for process in processes:
                 lacking = (earlier for earlier in processes if _lacks(group, process, earlier))
-                for earlier in lacking:
+                for earlier in (earlier for earlier in lacking if not _is_made_again(facts, group, process, earlier)):
                     text = (
                         f"{job.name}/{process.task_id} started on {process.host} without what {earlier.task_id} wrote"
                     )
                     yield Breach(Promise.CHECKPOINTS_ARE_FOUND, process.start_s, text)
+
+
+def _is_made_again(facts: Facts, group: TaskSection, process: Process, earlier: Process) -> bool:
+    """Whether the instance had finished since `earlier`, and has begun anew by Exemption.FILES_ARE_LOST."""
+    attempts = facts.attempts[facts.instance_of[process]]
+    between = (attempt for attempt in attempts if earlier.start_s <= attempt.start_s < process.start_s)
+    return any(
+        attempt.has_succeeded and may_have_lost_files(facts, group, attempt, process.start_s) for attempt in between
+    )
 
 
 def _lacks(group: TaskSection, process: Process, earlier: Process) -> bool:

@@ -8,6 +8,7 @@ from mesos_actor.simulation.judge.capacity import ResourceRequest
 from mesos_actor.simulation.judge.checkpoints import may_await_checkpoint, may_have_lost_checkpoint
 from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, REQUEUE_STATUS, Facts, Instance
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSection, seconds, split_condition
+from mesos_actor.simulation.judge.handed import may_await_files
 from mesos_actor.simulation.judge.needs import host_of_mounts, host_of_volume, may_be_refused, may_lack_needs
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.record import EndedBy, JobTrace, Process
@@ -150,6 +151,8 @@ def _sure_of_batch(
         waiting = _free_to_start(facts, job, file, group, from_s) - done - running
         is_throttled = 0 < group.max_running <= len(running) or (group.gang and bool(running))
         is_foreseeable = group.is_foreseeable and all(service.is_foreseeable for service in file.service)
+        if group.after and may_await_files(facts, job, file, from_s, to_s):
+            continue
         if group.checkpoint:
             waiting = {index for index in waiting if not may_await_checkpoint(facts, job, group, index, from_s, to_s)}
         if waiting and is_foreseeable and not is_throttled:

@@ -187,6 +187,8 @@ class TaskSection(TaskNeeds, kw_only=True, dict=True, eq=False):
     requeues: int = 0
     checkpoint: str = ""
     checkpoint_wait: Quantity = "24h"
+    hand_on: str = ""
+    files_from: tuple[str, ...] = ()
     max_running: int = 0
     max_failures: int | None = None
     time_limit: Quantity = 0

@@ -37,6 +37,7 @@ class Promise(enum.StrEnum):
     NO_EMPTY_RESTARTS = "no-empty-restarts"
     MOVES_KEEP_DATA = "moves-keep-data"
     CHECKPOINTS_ARE_FOUND = "checkpoints-are-found"
+    FILES_ARE_HANDED_ON = "files-are-handed-on"
     SICK_HOSTS_REST = "sick-hosts-rest"
     REFUSING_HOSTS_REST = "refusing-hosts-rest"
     SLOW_HOSTS_COME_LAST = "slow-hosts-come-last"
@@ -95,6 +96,7 @@ class Exemption(enum.Enum):
         "work/batches.md",
         "While a host that may have the newest checkpoint is away, the instance waits",
     )
+    AWAITS_FILES = "reference/promises.md", "A host with files that an earlier step has handed on is away or gone."
     OWNER_HAS_LEFT = "operate/teams.md", "The person's running tasks go on, but the jobs start no new tasks"
     RESERVED = "work/volumes.md", "A **reservation** sets resources of one host aside for a role"
     OUTLASTS_HOST = "operate/ephemeral.md", "no task whose time limit reaches beyond its end"
@@ -194,6 +196,7 @@ class Exemption(enum.Enum):
     GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."
 
     # Why an instance may fail without a failure of its own.
+    FILES_ARE_LOST = "reference/promises.md", "A host with the files that it has handed on is gone, or was away"
     CHECKPOINT_IS_LOST = (
         "work/batches.md",
         "The instance fails after `checkpoint_wait`, or as soon as its checkpoint is known to be lost",

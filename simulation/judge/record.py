@@ -83,6 +83,8 @@ class Process(msgspec.Struct, kw_only=True, eq=False):
     """`ROLE/ID` of each of its persistent volumes -> a name that only this directory has in the whole cluster."""
     inherited: Mapping[tuple[str, str], float] = {}
     """A job's id and a task's id -> up to when its checkpoint folder had, at its start, what that task has written."""
+    handed: Mapping[str, Mapping[tuple[str, str], float]] = {}
+    """`GROUP/INDEX` of each folder that was handed on to it -> what that folder had, as in `inherited`."""
     launched_s: float = NEVER
     """When the leader accepted its launch, if that is known. A real host may start the command seconds later."""
     start_s: float

@@ -7,6 +7,7 @@ from mesos_actor.simulation.judge.batches import check_batches
 from mesos_actor.simulation.judge.bounds import check_bounds
 from mesos_actor.simulation.judge.checkpoints import check_checkpoints
 from mesos_actor.simulation.judge.facts import Facts
+from mesos_actor.simulation.judge.handed import check_handed_files
 from mesos_actor.simulation.judge.kills import check_kills
 from mesos_actor.simulation.judge.moves import check_moves
 from mesos_actor.simulation.judge.pools import check_pools
@@ -43,6 +44,7 @@ CHECKS = (
     check_stops,
     check_moves,
     check_checkpoints,
+    check_handed_files,
     check_bounds,
     check_waiting,
     check_turns,

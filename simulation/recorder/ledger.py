@@ -34,6 +34,7 @@ from mesos_actor.simulation.judge.record import (
     Span,
 )
 from mesos_actor.simulation.recorder.readiness import Readiness
+from mesos_actor.simulation.world.checkpoints import Contents
 from mesos_actor.simulation.world.containers import FakeContainer
 from mesos_actor.simulation.world.pulls import FakeWait
 from mesos_actor.simulation.world.schedule import START_US
@@ -230,6 +231,7 @@ class Ledger:
         task_id = launch.env.get(environment.TASK_ID, "")
         directories = (volume.directory for volume in launch.volumes if volume.directory.role != CHECKPOINTS)
         found = agent.checkpoints.found.get(launch.container_id, {})
+        handed = agent.checkpoints.handed.get(launch.container_id, {})
         held = launch.resources - launch.resources.revocable()
         process = Process(
             job_id=launch.framework_id,
@@ -241,7 +243,8 @@ class Ledger:
             reserved={role: held.reserved(role).scalars() for role in sorted(held.reserved().roles())},
             ports=tuple(ports_of(launch.resources)),
             volumes={f"{directory.role}/{directory.volume_id}": directory.version for directory in directories},
-            inherited={writer: (until_us - START_US) / SECOND_US for writer, until_us in found.items()},
+            inherited=_in_seconds(found),
+            handed={path: _in_seconds(contents) for path, contents in handed.items()},
             start_s=seconds_of(container.born_us),
             signalled_s=seconds_of(container.signalled_us),
             has_had_session=launch.container_id in self._entered,
@@ -302,6 +305,10 @@ def _file_loss_of(agent: SimAgent, launch: LaunchContainer) -> FileLoss | None:
 
 def _keep_history(agent: SimAgent) -> None:
     agent.survivors.history = []
+
+
+def _in_seconds(contents: Contents) -> Contents:
+    return {writer: (until_us - START_US) / SECOND_US for writer, until_us in contents.items()}
 
 
 def _index_of(launch: LaunchContainer) -> int:

@@ -15,7 +15,7 @@ from mesos_actor.isolation.pipeline.helper_process import FetchError
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.checkpoints import ROLE, DirectoriesMerged, MergeDirectories
+from mesos_actor.protocol.messages.checkpoints import ROLE, DirectoriesMerged, LinkFolders, MergeDirectories
 from mesos_actor.protocol.messages.containers import (
     LISTENERS,
     DiskSpace,
@@ -198,11 +198,16 @@ class FakeVolumes(AnsweringPort):
             elif message.action == "delete":
                 self._directories.pop(message.directory, None)
                 self._checkpoints.contents.pop(message.directory, None)
+                self._checkpoints.links.pop(message.directory, None)
             yield VolumeTended(message, used_bytes=self._directories.get(message.directory, 0))
         elif isinstance(message, MergeDirectories):
             self._directories.setdefault(message.target, 0)
             contents = self._checkpoints.contents
             self._checkpoints.add(message.target, [contents.get(source, {}) for source in message.sources])
+            yield DirectoriesMerged(message.target)
+        elif isinstance(message, LinkFolders):
+            self._directories.setdefault(message.target, 0)
+            self._checkpoints.link(message)
             yield DirectoriesMerged(message.target)
 
 
@@ -244,7 +249,7 @@ class FakeTransfers(AnsweringPort):
         elif isinstance(message, RunTransfer) and message.move.is_source:
             versions = " ".join(directory.version for directory in message.directories)
             if message.move.role == ROLE:  # these versions are the same on all hosts
-                versions = f"{self._host}/{versions}" if message.peer.key else ""
+                versions = " ".join(f"{self._host}/{version}" for version in versions.split() if message.peer.key)
             digest = message.move.move_id if message.is_unused else ""
             yield TransferReport(message.move.move_id, endpoint=versions, is_ready=message.is_unused, digest=digest)
         elif isinstance(message, RunTransfer):

@@ -171,7 +171,8 @@ class Departure:
         usual_grace_ms = self._endings[END_TIME].closing_us // 2_000
         within_ms = max(vacate.left_ms // 2, usual_grace_ms)
         for run in self._workload.runs():
-            if not run.checkpoint_key or run.overdue:
+            checkpoint = run.task.command.checkpoint if run.task.command else None
+            if checkpoint is None or not checkpoint.is_resumable or run.overdue:
                 continue
 
             if run.stream.state is TaskState.RUNNING:

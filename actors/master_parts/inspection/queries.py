@@ -435,6 +435,8 @@ def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
         for fault in progress.faults:
             if fault.kind == "checkpoint":
                 row["checkpoint_wait"] = fault.text
+            elif fault.kind == "handed-files":
+                row["files_wait"] = fault.text
         if progress.paused:
             row["paused"] = progress.paused
             row["start_us"] = progress.next_run_us

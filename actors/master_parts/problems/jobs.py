@@ -42,6 +42,7 @@ FAULT_GRACE_US: dict[FaultKind, int] = {
     "stranded": 5 * SECOND_US,
     "mount-missing": 10 * SECOND_US,
     "checkpoint": 15 * SECOND_US,
+    "handed-files": 15 * SECOND_US,
     "held-back": 15 * SECOND_US,
     "not-scaling": 15 * SECOND_US,
     "unready": 30 * SECOND_US,
@@ -352,6 +353,11 @@ def _of_warning(problem: partial[Problem], name: str, progress: Progress, fault:
             title = f"{name} waits for a checkpoint"
             text = sentence(f"The instance {fault.text}")
             remedy = "Bring the host back. To start without the checkpoint, cancel the job and rerun it --from-scratch."
+            line = why
+        case "handed-files":
+            title = f"{name} waits for the files of an earlier step"
+            text = sentence(fault.text)
+            remedy = "Bring the host back, or mark it as gone. Then the step that has made the files runs again."
             line = why
         case "held-back":
             title = f"The update of {name} waits"

@@ -10,6 +10,9 @@ launches them. The leader stores nothing.
    all that lower numbers held, and those may then be deleted.
 4. No host of a gang merges before all have their copies, because a merge and a start change what the others read.
 5. A part goes only to the job that has written it, or to another job of that job's owner, with the same Unix user.
+
+A **handed-on** part is one that later tasks get once its attempt has finished. Unless it is a checkpoint too, each
+attempt has a line of its own, and so needs nothing from the leader to begin. Rule 5 holds for the later tasks as well.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.checkpoints import HeldPart, Writer
+from mesos_actor.protocol.messages.checkpoints import HeldPart
 from mesos_actor.protocol.messages.values.commands import ExpectedPart
 
 
@@ -47,11 +50,6 @@ def find_missing(
         if not is_covered and (part.has_run or not is_heard(part.agent_id)):
             return part
     return None
-
-
-def may_inherit(heir: Writer, writer: Writer) -> bool:
-    """Whether the job of `heir` may have the files of `writer`. A job can get another owner while it runs."""
-    return heir.framework_id == writer.framework_id or heir.principal == writer.principal
 
 
 def choose_sources(found: Sequence[Holding], target: AgentId) -> list[Holding]:

@@ -146,6 +146,8 @@ def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[st
     waiting = count_waiting(counts)
     if is_held_by_restore:
         return
+    if wait := framework.get("files_wait"):
+        yield f"{wait}."
     if wait := framework.get("checkpoint_wait"):
         number = framework["number"]
         yield f"The instance {wait}."

@@ -8,6 +8,7 @@ order         dependencies among groups, cancellations, and the outcome
 group         one group's tasks and their placement
 pending       the queues of groups that could be launched
 checkpoints   where the attempts have left their checkpoints; checkpoint_waits: the wait for those
+handed        the folders that finished instances have handed on; handed_waits: the wait for those, and their loss
 attempts      the rules of retries
 requeues      which ends ask to run again
 records       the instances' records, as ranges

@@ -147,8 +147,9 @@ class Lineages:
         head = head_of(group, index)
         lineage = self._lineages.get(head) or Lineage(f"{job}/{group.spec.name}/{head[1]}")
         number = max(lineage.number + 1, int(now_s * 1_000))
+        spec = group.spec
         return Checkpoint(
-            group.spec.checkpoint or "", lineage.line, number, lineage.expected, host_count, group.spec.gang
+            spec.checkpoint or "", lineage.line, number, lineage.expected, host_count, spec.gang, bool(spec.hand_on)
         )
 
     def source_of(self, head: Instance) -> str:

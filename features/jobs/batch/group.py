@@ -73,7 +73,9 @@ class BatchGroup:
         self.away: dict[int, Status] = {}
         #: The instances that are to run, but wait for their checkpoints (checkpoints.py).
         self.parked: set[int] = set()
-        #: Ready instance -> the agents that have its checkpoint. Not in a gang.
+        #: The instances that are to run, but wait for the folders of other groups (handed.py).
+        self.starved: set[int] = set()
+        #: Ready instance -> the agents that have its checkpoint, or most of those folders. Not in a gang.
         self.homes: dict[int, tuple[AgentId, ...]] = {}
         #: Of a gang that is being launched: what all ranks get.
         self.gang_checkpoint: Checkpoint | None = None
@@ -154,7 +156,7 @@ class BatchGroup:
         spec = self.spec
         if spec.gang or spec.members() or self.has_relations:
             return None
-        if spec.ports or spec.fixed_ports() or spec.mounts or spec.checkpoint:
+        if spec.ports or spec.fixed_ports() or spec.mounts or spec.has_folders:
             return None
         return QueueSizer()
 
@@ -176,7 +178,7 @@ class BatchGroup:
         if dependent.running or dependent.given_up or dependent.leftovers or not dependent.remaining:
             return None
         if any(
-            group.spec.instances > 1 or group.spec.exclusive or group.spec.checkpoint for group in (self, dependent)
+            group.spec.instances > 1 or group.spec.exclusive or group.spec.has_folders for group in (self, dependent)
         ):
             return None
         if dependent.shape() != self.shape() or dependent.grace_ms != self.grace_ms:  # backfill counts the grace period
@@ -190,12 +192,13 @@ class BatchGroup:
     def indexes_sharing_fate(self, index: int) -> Sequence[int]:
         """The index itself; in a gang, those of all ranks."""
         if self.spec.gang:
-            return self.chosen
+            return self.spec.all_indexes()
         return (index,)
 
     def withdraw(self, index: int) -> None:
         """Take an index out of `ready`, if it is there. Retries are near one end, so the search begins at that end."""
         self.parked.discard(index)
+        self.starved.discard(index)
         self.homes.pop(index, None)
         order = self.ready if self.retries_go_first else reversed(self.ready)
         steps = next((steps for steps, other in enumerate(order) if other == index), None)

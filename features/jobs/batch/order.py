@@ -19,7 +19,7 @@ if all of its own instances have finished. So the newest attempt finishes only i
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from heapq import heappop, heappush
 from itertools import chain, filterfalse
 
@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord, after_end, end_of
 from mesos_actor.features.jobs.batch.checkpoints import Lineages, head_of
 from mesos_actor.features.jobs.batch.group import TRIAL_INSTANCES, BatchGroup
+from mesos_actor.features.jobs.batch.handed import HandedFolders
 from mesos_actor.features.jobs.batch.observer import Observer
 from mesos_actor.features.jobs.batch.pending import PendingQueues
 from mesos_actor.features.jobs.batch.records import END, Instance, Records, read_leftovers
@@ -77,6 +78,7 @@ class BatchOrder:
         self.observer = Observer()
         self.instances = Records(spec.row(), kept)
         self.lineages = Lineages(kept)
+        self.handed = HandedFolders(kept)
 
         named = {group.name: group for group in spec.task}
         dependencies = spec.dependencies()
@@ -216,8 +218,8 @@ class BatchOrder:
                     self._notify_followers(group, index)
         else:
             group.ready.extend(filterfalse(group.leftovers.__contains__, unlaunched))
-        if group.spec.checkpoint:
-            group.ready = deque(index for index in group.ready if not self.lineages.park(group, index))
+        if group.spec.has_folders:
+            group.ready = deque(index for index in tuple(group.ready) if not self._awaits_folders(group, index))
         self.pending.update(group)
 
     def _close(self, group: BatchGroup, result: str) -> None:
@@ -292,6 +294,7 @@ class BatchOrder:
         if group.opened and not group.result:
             group.ready.clear()
             group.parked.clear()
+            group.starved.clear()
             group.homes.clear()
             self.pending.update(group)
 
@@ -370,6 +373,10 @@ class BatchOrder:
         """Mark an instance ready once its `same-index` dependencies are done. Returns True if one of them never will
         be, so that this instance cannot run either."""
         instance = (group.spec.name, index)
+        if index in group.starved:
+            group.starved.remove(index)
+            self._make_ready(group, index)
+            return False
         if self.instances.get(instance) is not None or group.given_up or index in group.leftovers:
             return False
 
@@ -396,6 +403,53 @@ class BatchOrder:
             return ""
         return "cancelled" if result == CANCELLED else "skipped"
 
+    # -- handed-on folders ------------------------------------------------------------------------------------------
+
+    def needs_of(self, group: BatchGroup, indexes: Collection[int]) -> list[Instance]:
+        """The instances whose folders these instances of an open group get."""
+        needs: list[Instance] = []
+        for name in dict.fromkeys(group.spec.files_from if indexes else ()):
+            if name in group.same_index:
+                needs += ((name, index) for index in indexes)
+            else:
+                done = (part for part, record in self.instances.ranges(name) if record and record.state == "done")
+                needs += ((name, index) for index in chain.from_iterable(done))
+        return needs
+
+    def _starve(self, group: BatchGroup, index: int) -> bool:
+        """Keep an instance out of the queue if one of its folders is in doubt, or is being made again. Returns whether
+        it was kept out."""
+        needs = self.needs_of(group, [index])
+        unconfirmed = [other for other in needs if other not in self.handed.confirmed]
+        if not unconfirmed:
+            if needs and not group.spec.gang:
+                ((home, _),) = Counter(self.handed.made[other].origin for other in needs).most_common(1)
+                group.homes[index] = (home,)
+            return False
+
+        instance = (group.spec.name, index)
+        dead_ends = {self._fate_of(name, index) for name in group.same_index} & {"skipped", "cancelled"}
+        if not dead_ends:
+            group.starved.add(index)
+            self.handed.doubt([other for other in unconfirmed if self._fate_of(*other) == "done"])
+        elif index in group.away:  # its end leads here again
+            self.unwanted.append(group.away[index].task_id)
+        else:
+            last = self.instances.get(instance) or InstanceRecord("launched", attempt=0, failures=0)
+            self._end_instance(instance, InstanceRecord(max(dead_ends), last.attempt, last.failures))
+        return True
+
+    def feed(self) -> None:
+        """Queue the starved instances whose folders are confirmed now."""
+        for group in self.groups.values():
+            for index in sorted(group.starved):
+                group.starved.remove(index)
+                self._make_ready(group, index)
+        self.settle()
+
+    def _awaits_folders(self, group: BatchGroup, index: int) -> bool:
+        return (bool(group.spec.files_from) and self._starve(group, index)) or self.lineages.park(group, index)
+
     # -- instances --------------------------------------------------------------------------------------------------
 
     def is_replaceable(self, group: BatchGroup, index: int, loss: Status) -> bool:
@@ -405,7 +459,7 @@ class BatchOrder:
         return record.awaits_retry and self.observer.may_replace(instance)
 
     def _make_ready(self, group: BatchGroup, index: int) -> None:
-        if not self.lineages.park(group, index):
+        if not self._awaits_folders(group, index):
             self.queue(group, index)
 
     def queue(self, group: BatchGroup, index: int) -> None:
@@ -441,7 +495,7 @@ class BatchOrder:
             self.unwanted.append(task_id)
             return
 
-        if index in group.parked or index in group.ready:
+        if index in group.parked or index in group.starved or index in group.ready:
             group.withdraw(index)
             self.pending.update(group)
         self._end_instance(instance, InstanceRecord("cancelled", record.attempt, record.failures))
@@ -512,9 +566,10 @@ class BatchOrder:
     def take_changes(self) -> Iterator[tuple[str, bytes | None]]:
         """The records changed since the last call; None: deleted. Persist them all together, before sending anything
         that depends on them."""
-        changed = self.changed | self.lineages.changed
+        changed = self.changed | self.lineages.changed | self.handed.changed
         self.changed = {}
         self.lineages.changed.clear()
+        self.handed.changed.clear()
         return chain(changed.items(), self.instances.take_changes())
 
 

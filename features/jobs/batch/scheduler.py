@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.batch import mounts
+from mesos_actor.features.jobs.batch import handed_waits, mounts
 from mesos_actor.features.jobs.batch.checkpoint_waits import describe_wait
 from mesos_actor.features.jobs.batch.engine import Engine, changed_spec, split_changes
 from mesos_actor.features.jobs.batch.group import BatchGroup
+from mesos_actor.features.jobs.batch.handed import HANDED_QUERY_PREFIX
 from mesos_actor.features.jobs.batch.identity import identity_of
 from mesos_actor.features.jobs.batch.order import UNSEEN
 from mesos_actor.features.jobs.batch.records import CHANGES
@@ -25,6 +26,7 @@ from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
 from mesos_actor.protocol.messages.bounds import MAX_FEW
+from mesos_actor.protocol.messages.checkpoints import HANDED_QUERY
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.jobs import Restore
 from mesos_actor.protocol.messages.values import Demand, Status
@@ -43,6 +45,8 @@ ASK_AGAIN_S = 1.0
 """The interval at which a batch polls the batches that it depends on."""
 VOLUMES = "volumes"
 """The timer that polls the hosts of the mounted volumes."""
+HANDED = "handed"
+"""The timer that asks the leader about handed-on folders that are in doubt."""
 START = "start"
 """The timer that waits for the batch's start time."""
 MAX_START_TIMER_S = 3_600
@@ -74,6 +78,7 @@ class Batch(Engine):
         self._homes_last_round: dict[str, str] = {}
         #: Set by whoever has read the log, before the start.
         self.restore = Restore()
+        self._will_ask_about_handed = False
 
     def on_start(self) -> None:
         changes = _read_changes(self.kept)
@@ -118,6 +123,8 @@ class Batch(Engine):
         elif name == VOLUMES:
             self._follow_moves()
             self._ask_about_volumes()
+        elif name == HANDED:
+            self._ask_about_handed_folders()
         elif name == START:
             self._update_pause()
             self._proceed()
@@ -135,6 +142,35 @@ class Batch(Engine):
     def _finish(self) -> None:
         self.persist(OUTCOME, self.state.outcome.encode())
         super()._finish()
+
+    # -- handed-on folders --------------------------------------------------------------------------------------------
+
+    def _proceed(self) -> None:
+        handed = self.state.handed
+        if handed.has_news or (handed.doubted and not self._will_ask_about_handed):
+            self._will_ask_about_handed = True
+            self.set_timer(HANDED, 0)
+        super()._proceed()
+
+    def _ask_about_handed_folders(self) -> None:
+        for query_id, match in handed_waits.next_questions(self.state, self.roles[0]).items():
+            self.query(HANDED_QUERY, match, query_id)
+        self._will_ask_about_handed = bool(self.state.handed.doubted)
+        if self._will_ask_about_handed:
+            self.set_timer(HANDED, ASK_AGAIN_S)
+
+        if self.connected and handed_waits.reopen_lost(self.state, self.now_s):
+            self._persist_changes()
+            self.state = self._make_state(self.kept)
+            self.state.framework_id = self.framework_id
+            self._update_pause()
+            self._go_on_with_new_state()
+
+    def _go_on_with_new_state(self) -> None:
+        if self.state.running:
+            self.reconcile(dict(self.state.launched()))
+        self._declared = None
+        self._proceed()
 
     # -- after a restore ----------------------------------------------------------------------------------------------
 
@@ -240,10 +276,7 @@ class Batch(Engine):
             self._bind_to_homes(mounts.release_from_homes(self.spec, bound))
         except InvalidInput as error:
             self.state.abandon(f"failed: {error}")
-        if self.state.running:
-            self.reconcile(dict(self.state.launched()))
-        self._declared = None
-        self._proceed()
+        self._go_on_with_new_state()
 
     def _bind_to_homes(self, unbound: BatchSpec) -> None:
         """Make the state anew from its records, with the homes as constraints. Raises InvalidInput."""
@@ -256,6 +289,12 @@ class Batch(Engine):
 
     def on_rows(self, result: QueryResult) -> None:
         if self._take_finding(result):
+            return
+        if result.operation_id.startswith(HANDED_QUERY_PREFIX):
+            for shortage in result.rows:
+                handed_waits.apply_shortage(self.state, result.operation_id, shortage, self.now_s)
+            self._persist_changes()
+            self._proceed()
             return
         if result.operation_id.startswith(mounts.QUERY):
             try:
@@ -283,7 +322,7 @@ class Batch(Engine):
     def idle_demands(self) -> list[Demand] | None:
         """Return the demands if the batch only waits or runs, and a new scheduler would know as much; else None."""
         state = self.state
-        if state.outcome or state.lost or state.lineages.waiting or self._homes:
+        if state.outcome or state.lost or state.lineages.waiting or state.handed.doubted or self._homes:
             return None
         if len(state.running) > MAX_FEW or not all(map(self._only_runs, state.running)):
             return None
@@ -311,6 +350,8 @@ class Batch(Engine):
             return "starts later"
         if describe_wait(state)[0] and not (state.started() or state.waiting()):
             return "waits for its checkpoint"
+        if state.handed.missed and not (state.started() or state.waiting()):
+            return "waits for the files of an earlier step"
         awaited = self.state.awaited()
         if awaited and not (state.running or state.waiting()):  # a rerun works beside the attempts that it awaits
             return f"waits for job {id_number(awaited[0])}"

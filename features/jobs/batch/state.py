@@ -35,8 +35,9 @@ from mesos_actor.features.jobs.batch.attempts import (
     with_refusal,
     with_time_run,
 )
-from mesos_actor.features.jobs.batch.checkpoints import SOURCE_LABEL, head_of
+from mesos_actor.features.jobs.batch.checkpoints import SOURCE_LABEL, Lineage, head_of
 from mesos_actor.features.jobs.batch.group import TRIAL_INSTANCES, BatchGroup
+from mesos_actor.features.jobs.batch.handed import empty_folder, path_of
 from mesos_actor.features.jobs.batch.order import FAILURE, OVER, STOPPED, BatchOrder
 from mesos_actor.features.jobs.batch.output_names import output_files, result_pattern
 from mesos_actor.features.jobs.batch.pending import PendingQueue
@@ -50,7 +51,7 @@ from mesos_actor.protocol import arrays
 from mesos_actor.protocol.ids import AgentId, TaskId
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from mesos_actor.protocol.messages.values import Launch, Offer, OutputFile, Status, Task
-from mesos_actor.protocol.messages.values.commands import Checkpoint
+from mesos_actor.protocol.messages.values.commands import Checkpoint, HandedFolder
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState, is_terminal
 from mesos_actor.protocol.validation.task_queue import MAX_QUEUED_INDEXES, MAX_SLOTS, is_queue_drop, patterns_error
@@ -345,8 +346,8 @@ class BatchState(BatchOrder):
     def _mark_launched(self, group: BatchGroup, index: int, task: Task, record: InstanceRecord) -> None:
         self.instances.put((group.spec.name, index), record)
         self._count_running(group, index, task.task_id)
-        if task.command is not None and task.command.checkpoint is not None:
-            group.homes.pop(index, None)
+        group.homes.pop(index, None)
+        if group.spec.checkpoint and task.command is not None and task.command.checkpoint is not None:
             self.lineages.note_launch(head_of(group, index), task.command.checkpoint, record.attempt, record.agent_id)
 
     def _count_running(self, group: BatchGroup, index: int, task_id: TaskId) -> None:
@@ -408,10 +409,8 @@ class BatchState(BatchOrder):
             task = replace(task, tolerated_failures=self.tolerated_failures(group, record))
         if record.requeues < spec.requeues:
             task = replace(task, labels=task.labels | {REQUEUE_LABEL: "true"})
-        if spec.checkpoint and task.command is not None:
-            checkpoint = group.gang_checkpoint or self.next_checkpoint(group, index)
-            labels = task.labels | {SOURCE_LABEL: self.lineages.source_of(head_of(group, index))}
-            task = replace(task, command=replace(task.command, checkpoint=checkpoint), labels=labels)
+        if spec.has_folders:
+            task = self._with_folders(task, group, index, record.attempt)
         if spec.mounts and task.command is not None:
             task = replace(task, command=replace(task.command, mounts=spec.volume_mounts(self.spec.role)))
         if not (self.spec.output_marker or spec.output_files) or task.command is None:
@@ -431,6 +430,21 @@ class BatchState(BatchOrder):
             )
             results += (stream for file in files for stream in file.streams)
         return replace(task, command=replace(task.command, output_files=files, results=tuple(results)))
+
+    def _with_folders(self, task: Task, group: BatchGroup, index: int, attempt: int) -> Task:
+        spec = group.spec
+        command = task.command
+        assert command is not None
+        if spec.checkpoint:
+            command = replace(command, checkpoint=group.gang_checkpoint or self.next_checkpoint(group, index))
+            task = replace(task, labels=task.labels | {SOURCE_LABEL: self.lineages.source_of(head_of(group, index))})
+        elif spec.hand_on:
+            command = replace(
+                command, checkpoint=empty_folder(spec.hand_on, self.framework_id, (spec.name, index), attempt)
+            )
+        if spec.files_from:
+            command = replace(command, handed=tuple(self.handed.made[other] for other in self.needs_of(group, [index])))
+        return replace(task, command=command)
 
     def next_checkpoint(self, group: BatchGroup, index: int, host_count: int = 1) -> Checkpoint:
         """`Command.checkpoint` of the instance's next attempt."""
@@ -560,6 +574,9 @@ class BatchState(BatchOrder):
         if (self.outcome or group.given_up) and record.state not in ("done", "cancelled"):
             record = InstanceRecord("skipped", record.attempt, record.failures)
 
+        if record.state == "done" and group.spec.hand_on:
+            self._note_folder(group, instance)
+
         if record.state == "failed":
             record = with_refusal(record, group.task_id(index, record.attempt), why)
             self._end_instance(instance, record, failure_text(self.named(instance), record, why))
@@ -567,9 +584,18 @@ class BatchState(BatchOrder):
             self._end_instance(instance, record)
         else:
             self.instances.put(instance, record)
-            if group.opened:  # otherwise it was chained, and waits for its dependency again
+            if group.opened:  # otherwise it was chained, or its dependency runs again
+                self.handed.confirmed.difference_update(self.needs_of(group, [index]))
                 self._make_ready(group, index)
             self.observer.instance_requeued(instance)
+
+    def _note_folder(self, group: BatchGroup, instance: Instance) -> None:
+        """Record the folder of the attempt that has just finished."""
+        launched = self.instances[instance]
+        line: Lineage | Checkpoint = empty_folder(group.spec.hand_on, self.framework_id, instance, launched.attempt)
+        if group.spec.checkpoint:
+            line = self.lineages[instance]
+        self.handed.note_made(instance, HandedFolder(path_of(instance), line.line, line.number, launched.agent_id))
 
     def _forgive_agent_loss(self, status: Status) -> None:
         """Stop counting the loss of an agent that has returned and reports on an earlier attempt, which therefore did

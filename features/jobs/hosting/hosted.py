@@ -19,6 +19,7 @@ from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.actors.framework_parts.subscription import SUBSCRIPTION
 from mesos_actor.features.jobs.batch.checkpoint_waits import describe_wait
+from mesos_actor.features.jobs.batch.handed_waits import describe_shortage
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.cron import Cron
 from mesos_actor.features.jobs.cron_faults import cron_faults
@@ -197,6 +198,9 @@ def _batch_progress(batch: Batch) -> Progress:
     parked, why = describe_wait(state)
     if parked:
         faults.append(Fault("checkpoint", parked, text=_cut(why)))
+    missed, why = describe_shortage(state)
+    if missed:
+        faults.append(Fault("handed-files", missed, text=_cut(why)))
 
     return Progress(
         wanted=state.size,

@@ -54,7 +54,7 @@ from mesos_actor.protocol.messages.bounds import MAX_GANG_TASKS
 from mesos_actor.protocol.messages.clients import Needs, TimeRequest
 from mesos_actor.protocol.messages.jobs import PARENT_LABEL
 from mesos_actor.protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
-from mesos_actor.protocol.messages.values.commands import SIGNALS
+from mesos_actor.protocol.messages.values.commands import HANDED, SIGNALS
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.rules import checkpoint_error, command_error
 from mesos_actor.protocol.validation.uris import uri_error
@@ -71,10 +71,13 @@ MAX_CHECKPOINTS = 1_000
 """The most instances of a group with a `checkpoint`."""
 MAX_CHECKPOINT_RANKS = 64
 """The most ranks of a gang with a `checkpoint`, since each rank gets the files of all."""
+MAX_HANDED_FOLDERS = 2_000
+"""The most instances of a batch with `hand_on`. Agents report each folder, and a launch names each that it needs."""
 MAX_MOUNTED_VOLUMES = 100
 """The most volumes that one batch mounts. Its scheduler keeps asking the leader about each."""
 MAX_GROUPS = 100_000
 """The most task groups a batch may have."""
+_PROGRAM_KEYS = frozenset(("command", "shell"))
 
 
 class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -128,6 +131,12 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     host. Each rank of a gang gets the files of all ranks."""
     checkpoint_wait: Duration | msgspec.UnsetType = msgspec.UNSET
     """How long an instance waits while the host with its checkpoint is away, before it fails. The default is 24h."""
+    hand_on: str = ""
+    """A folder of the sandbox whose files [later groups](../work/batches.md#files-between-steps) can ask for. It is
+    empty at the start of each attempt, unless it is the `checkpoint` too."""
+    files_from: tuple[str, ...] = ()
+    """Groups in `after` whose `hand_on` folders each task finds, read-only, as `from/GROUP/INDEX`. With `same-index` a
+    task gets only the folder of its own index."""
     exclusive: bool = False
     """Each task gets a host to itself, with all its cpus, memory and GPUs. The task's requests then give the smallest
     acceptable host."""
@@ -181,6 +190,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
         self._check_outputs(where)
         self._check_checkpoint(where)
+        self._check_handing(where)
         if self.mounts:
             check_mounts(self.mounts, self.to_command(), where)
         if self.revocable and self.members():
@@ -225,14 +235,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
                 raise InvalidInput(f"{where}.checkpoint_wait: applies to a checkpoint only; name one, or leave it out")
             return
 
-        if problem := checkpoint_error(self.checkpoint):
-            raise InvalidInput(f"{where}.checkpoint: {problem}")
+        self._check_folder(self.checkpoint, f"{where}.checkpoint")
         if self.checkpoint_wait_ms(where) < MIN_CHECKPOINT_WAIT_MS:
             raise InvalidInput(f"{where}.checkpoint_wait: a host needs time to return; write at least 1m")
-        if self.cwd not in ("", "."):
-            raise InvalidInput(
-                f"{where}.checkpoint: the folder is in the sandbox, and not in cwd; leave out one of them"
-            )
         if self.instances > MAX_CHECKPOINTS:
             raise InvalidInput(f"{where}.checkpoint: at most {MAX_CHECKPOINTS:,} instances can have one; split the job")
         if self.gang and self.instances > MAX_CHECKPOINT_RANKS:
@@ -241,10 +246,37 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
                 "save to shared storage"
             )
 
+    def _check_handing(self, where: str) -> None:
+        if self.files_from:
+            self._check_folder(HANDED, f"{where}.files_from")
+            if HANDED in (self.hand_on, self.checkpoint):
+                raise InvalidInput(f"{where}.files_from: the files arrive in `{HANDED}`; give your folder another name")
+        if not self.hand_on:
+            return
+
+        check_plain(self.name, where)
+        self._check_folder(self.hand_on, f"{where}.hand_on")
+        if self.checkpoint and self.checkpoint != self.hand_on:
+            raise InvalidInput(f"{where}.hand_on: a task has one such folder; name its checkpoint, {self.checkpoint}")
+        if self.checkpoint and self.gang:
+            raise InvalidInput(f"{where}.hand_on: a gang's checkpoint is spread over its hosts; leave out one of them")
+
+    def _check_folder(self, name: str, key: str) -> None:
+        """Raise InvalidInput unless the agent can give a task a folder of this name."""
+        if problem := checkpoint_error(name):
+            raise InvalidInput(f"{key}: {problem}")
+        if self.cwd not in ("", "."):
+            raise InvalidInput(f"{key}: the folder is in the sandbox, and not in cwd; leave out one of them")
+
         command = self.to_command()
         taken = (*(volume.path for volume in command.group_volumes), *(use.path for use in command.secret_uses))
-        if self.checkpoint in (*taken, *(mount.path for mount in self.volume_mounts("*"))):
-            raise InvalidInput(f"{where}.checkpoint: a volume or a secret is also called {self.checkpoint}; rename one")
+        if name in (*taken, *(mount.path for mount in self.volume_mounts("*"))):
+            raise InvalidInput(f"{key}: a volume or a secret is also called {name}; rename one")
+
+    @property
+    def has_folders(self) -> bool:
+        """Whether its tasks have folders that their agents must prepare, so that they cannot wait in a queue there."""
+        return bool(self.checkpoint or self.hand_on or self.files_from)
 
     def _check_gang(self, where: str) -> None:
         if len(self.chosen()) not in (0, self.instances):
@@ -500,6 +532,19 @@ def _check_same_indexes(group: TaskSpec, other: TaskSpec, where: str) -> None:
         raise InvalidInput(f"{where}.after: with {SAME_INDEX}, give it the same `array` as {other.name}")
 
 
+def _check_files_from(group: TaskSpec, awaited: Mapping[str, TaskSpec], where: str) -> None:
+    for name in group.files_from:
+        if name not in awaited:
+            advice = nearest(name, list(awaited)) or "; add it there"
+            raise InvalidInput(f"{where}.files_from: {name!r} is not a group in `after`{advice}")
+        if not awaited[name].hand_on:
+            raise InvalidInput(
+                f'{where}.files_from: {name} hands nothing on; name its folder there, as hand_on = "out"'
+            )
+        if awaited[name].user != group.user:
+            raise InvalidInput(f"{where}.files_from: {name} runs as another user; give both the same")
+
+
 class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The spec of a batch: groups of tasks with dependencies among them."""
 
@@ -507,6 +552,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """The job's name."""
     task: tuple[TaskSpec, ...]
     """The groups of tasks, each under a `[[task]]` header."""
+    defaults: dict[str, Any] = {}
+    """Keys of `[[task]]` that hold for each group that does not set them. Tables such as `env` are merged."""
     role: str = "*"
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
@@ -563,6 +610,11 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             raise InvalidInput(
                 f"task: a batch has at most {MAX_INSTANCES} instances, and this batch has {instances}; split it"
             )
+        if (folders := sum(group.instances for group in self.task if group.hand_on)) > MAX_HANDED_FOLDERS:
+            raise InvalidInput(
+                f"task: at most {MAX_HANDED_FOLDERS:,} instances of a batch can hand on files, and this batch has "
+                f"{folders:,}; give each instance more of the work"
+            )
         if len(self.mounted_volumes()) > MAX_MOUNTED_VOLUMES:
             raise InvalidInput(f"task: a batch mounts at most {MAX_MOUNTED_VOLUMES} volumes; split it")
         self.order()  # raises for a cycle
@@ -612,6 +664,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
                     raise InvalidInput(f"{where}.after: there is no group {other!r}{advice}")
                 if condition == SAME_INDEX:
                     _check_same_indexes(group, groups[other], where)
+            if group.files_from:
+                _check_files_from(group, {other: groups[other] for other, _ in dependencies[group.name]}, where)
 
     def check_names(self) -> None:
         """Raise InvalidInput for a group name that would need quotes in a shell, doubtful ports or placeholders, or
@@ -695,9 +749,36 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         return ordered
 
 
+def with_defaults(batch: Any) -> Any:
+    """Return a parsed, unvalidated batch whose `defaults` are written into its groups. Raises InvalidInput."""
+    if not (
+        isinstance(batch, dict) and isinstance(batch.get("defaults"), dict) and isinstance(batch.get("task"), list)
+    ):
+        return batch
+
+    defaults = batch["defaults"]
+    if "name" in defaults:
+        raise InvalidInput("defaults.name: each group needs a name of its own; leave it out")
+    try:
+        convert(defaults | {"name": "defaults"}, TaskSpec)
+    except InvalidInput as error:
+        raise InvalidInput(f"defaults.{error}") from None
+
+    groups = [_merged(defaults, group) for group in batch["task"]]
+    return {key: value for key, value in batch.items() if key != "defaults"} | {"task": groups}
+
+
+def _merged(default: Any, own: Any) -> Any:
+    if not (isinstance(default, dict) and isinstance(own, dict)):
+        return own
+    if own.keys() & _PROGRAM_KEYS and "name" in own:  # a group's `shell` replaces the default's `command` too
+        default = {key: value for key, value in default.items() if key not in _PROGRAM_KEYS}
+    return default | {key: _merged(default.get(key), value) for key, value in own.items()}
+
+
 def batch_spec(data: Any) -> BatchSpec:
     """Build and validate a batch spec from parsed TOML or JSON. Raises InvalidInput."""
-    spec = convert(data, BatchSpec)
+    spec = convert(with_defaults(data), BatchSpec)
     groups = []
     for number, group in enumerate(spec.task):
         if group.instances == 1:  # the default, so `each` or `array` may say how many there are

@@ -147,6 +147,24 @@ class Checkpoint(Value, frozen=True):
     host_count: int = 1
     """On how many hosts the attempt runs."""
     is_of_gang: bool = False
+    is_handed_on: bool = False
+    """Whether other tasks get the folder once the attempt has finished."""
+    is_resumable: bool = True
+    """If not, the attempt is the only one of its line, and begins with an empty folder."""
+
+
+HANDED = "from"
+"""The folder of the sandbox in which a task finds what other tasks have handed on."""
+
+
+class HandedFolder(Value, frozen=True, array_like=True):
+    """The folder that a finished attempt has left on the agent `origin`, for the tasks that wait for it."""
+
+    path: Id[str]
+    """`GROUP/INDEX`, which is its place below HANDED."""
+    line: Id[str]
+    number: int
+    origin: Id[AgentId]
 
 
 OOM_KILLS_TASK = "task"
@@ -232,6 +250,13 @@ class Command(Value, frozen=True):
     fails even if it exits with 0. Empty: `process` with a terminal, else `task` until a person's session enters."""
     checkpoint: Checkpoint | None = None
     """The folder that it inherits from earlier attempts. Set by the scheduler of a batch. Only for a command task."""
+    handed: Many[HandedFolder] | None = None
+    """What it finds in HANDED; None: it has no such folder. Like `checkpoint`, this is set by a batch's scheduler."""
+
+    @property
+    def has_folders(self) -> bool:
+        """Whether its launch must wait for a checkpoint folder, or for handed-on ones."""
+        return self.checkpoint is not None or self.handed is not None
 
     @property
     def oom_kill_at_start(self) -> str:

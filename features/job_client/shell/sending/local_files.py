@@ -15,7 +15,7 @@ from typing import Any
 
 from mesos_actor.features.job_client.shell.admitting.configuration import with_configuration
 from mesos_actor.features.jobs.specs.fields import check_text
-from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec, with_defaults
 from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.progress import tell
@@ -32,6 +32,7 @@ def with_local_files(spec: Any, where: str = "", workdir: str = "", keeps_times:
     its text begins with the whole key. `workdir` and `keeps_times` are what an inner table inherits."""
     if not isinstance(spec, Mapping):
         return spec
+    spec = with_defaults(spec)
     workdir = str(spec.get("workdir", workdir))
     if where == ".":
         keeps_times = sends_times(spec)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
-from mesos_actor.simulation.judge.facts import Facts
+from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, Facts
 from mesos_actor.simulation.judge.files import BatchFile, TaskSection, seconds, split_condition
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Promise
@@ -66,7 +66,8 @@ def _holders(facts: Facts, attempt: Process, time_s: float) -> set[str]:
 
 def _absent_s(facts: Facts, hosts: set[str], from_s: float, to_s: float) -> float:
     """For how long the hosts have been away in between, in sum. A host that is gone counts without end."""
-    if any(facts.hosts[host].gone_s <= to_s for host in hosts):
+    removed = {cordon.host for cordon in facts.record.cordons if cordon.is_removal and cordon.sent_s <= to_s}
+    if any(host in removed or facts.hosts[host].gone_s <= to_s for host in hosts):
         return math.inf
 
     troubles = (trouble for host in hosts for trouble in facts.troubles(host, from_s - RECOVERY_S, to_s))
@@ -78,6 +79,12 @@ def may_have_lost_files(facts: Facts, group: TaskSection, attempt: Process, time
     """Whether Exemption.FILES_ARE_LOST may hold by then for what a finished attempt has handed on."""
     wait_s = seconds(group.checkpoint_wait) if group.checkpoint else AWAY_WAIT_S
     return bool(group.hand_on) and _absent_s(facts, _holders(facts, attempt, time_s), attempt.end_s, time_s) >= wait_s
+
+
+def was_refused_files(facts: Facts, group: TaskSection, time_s: float) -> bool:
+    """Whether a host has just refused a copy, which may have been for a rank of this gang that therefore never ran."""
+    refusals_s = (refused_s for host in facts.hosts.values() for _, refused_s in host.refusals)
+    return bool(group.files_from) and any(abs(refused_s - time_s) <= IN_FLIGHT_S for refused_s in refusals_s)
 
 
 def may_await_files(facts: Facts, job: JobTrace, file: BatchFile, from_s: float, to_s: float) -> bool:

@@ -19,6 +19,7 @@ from mesos_actor.simulation.judge.facts import (
     is_within,
 )
 from mesos_actor.simulation.judge.files import BatchFile, ServiceFile, TaskSection, seconds
+from mesos_actor.simulation.judge.handed import was_refused_files
 from mesos_actor.simulation.judge.promises import Breach, Exemption, Promise
 from mesos_actor.simulation.judge.readiness import could_take_over, was_serving
 from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Process, TroubleKind
@@ -271,6 +272,8 @@ def _cause_in_batch(facts: Facts, job: JobTrace, group: TaskSection, process: Pr
 
 def _has_lost_a_rank(facts: Facts, job: JobTrace, group: TaskSection, process: Process) -> bool:
     time_s = process.signalled_s
+    if was_refused_files(facts, group, time_s):
+        return True
     peers = [other for other in facts.of_group(job, group) if other.overlaps(process.start_s - IN_FLIGHT_S, time_s)]
     if len({peer.index for peer in peers}) < len(group.chosen):
         return not facts.is_calm(process.start_s, time_s)

@@ -107,6 +107,17 @@ def training_day() -> Record:
     return sim.read_record()
 
 
+@cache
+def pipeline_day() -> Record:
+    """Two instances hand their files on to one."""
+    sim = hosts("cpus:1")
+    steps = batch(0, "steps", 5, instances=2, hand_on="out")
+    steps.file["task"].append({"name": "sum", "command": ["sleep", "5"], "after": ["t"], "files_from": ["t"]})
+    sim.play([steps])
+    sim.run(60)
+    return sim.read_record()
+
+
 def of(record: Record, name: str) -> list[Process]:
     (ids,) = (job.ids for job in record.jobs if job.name == name)
     return [process for process in record.processes if process.job_id in ids]
@@ -315,6 +326,8 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     ),
     (Promise.MOVES_KEEP_DATA, moved_without_a_copy),
     (Promise.CHECKPOINTS_ARE_FOUND, lambda: changed(training_day(), "train", 1, inherited={})),
+    (Promise.FILES_ARE_HANDED_ON, lambda: changed(pipeline_day(), "steps", 2, handed={})),
+    (Promise.FILES_ARE_HANDED_ON, lambda: changed(pipeline_day(), "steps", 2, handed={"t/0": {}, "t/1": {}})),
     (Promise.SICK_HOSTS_REST, lambda: sick_between(full_day(), 20, 200)),
     (Promise.STATUS_TELLS, lambda: sick_between(good_day(), 100, 300)),
     (Promise.REFUSING_HOSTS_REST, lambda: refused_every_second(training_day())),
@@ -326,7 +339,7 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("day", [good_day, full_day, sweep_day, rented_day, store_day, training_day])
+@pytest.mark.parametrize("day", [good_day, full_day, sweep_day, rented_day, store_day, training_day, pipeline_day])
 def test_a_true_record_keeps_every_promise(day: Callable[[], Record]) -> None:
     assert day().processes
     assert judge(day()) == []

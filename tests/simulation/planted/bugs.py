@@ -987,6 +987,25 @@ OF_CHECKPOINTS = (
     ),
 )
 
+OF_HANDED_FILES = (
+    Bug(
+        "step-starts-with-the-files-at-hand",
+        "jobs",
+        "A merge starts as soon as some of its parts are on its host, and finishes with a wrong sum.",
+        "actors.agent_parts.handed_folders",
+        old="if not (waiting.missing or container_id in self._linking):",
+        new="if (waiting.found or not waiting.missing) and container_id not in self._linking:",
+    ),
+    Bug(
+        "same-index-gets-all-folders",
+        "jobs",
+        "An instance that waits for one instance alone finds the folders of whichever others have finished too.",
+        "features.jobs.batch.order",
+        old="            if name in group.same_index:\n",
+        new="            if False:\n",
+    ),
+)
+
 OF_RESTARTS = (
     Bug(
         "back-off-never-starts-anew",
@@ -1054,6 +1073,7 @@ PLANTABLE = BUGS | {
         *OF_EXECUTORS,
         *OF_STORES,
         *OF_CHECKPOINTS,
+        *OF_HANDED_FILES,
         *OF_REFUSALS,
         *OF_RESTARTS,
     )

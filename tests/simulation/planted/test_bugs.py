@@ -11,7 +11,16 @@ from concurrent.futures import ProcessPoolExecutor
 import pytest
 
 from mesos_actor.simulation.judge.promises import Promise
-from tests.simulation.planted.bugs import BLIND, BUGS, OF_CHECKPOINTS, OF_INTERFACES, OF_STORES, PLANTABLE, Bug
+from tests.simulation.planted.bugs import (
+    BLIND,
+    BUGS,
+    OF_CHECKPOINTS,
+    OF_HANDED_FILES,
+    OF_INTERFACES,
+    OF_STORES,
+    PLANTABLE,
+    Bug,
+)
 from tests.simulation.planted.checkpoint_runs import broken_promises
 from tests.simulation.planted.interface_runs import FURTHER_SEEDS, WITNESSES, broken_invariant
 from tests.simulation.planted.outage_scenes import SCENES, broken_promise
@@ -89,6 +98,19 @@ def test_a_drawn_training_loses_its_checkpoint_with_a_bug(bug: Bug) -> None:
     context = multiprocessing.get_context("spawn")
     with ProcessPoolExecutor(1, context, initializer=plant, initargs=(bug,)) as planted:
         assert Promise.CHECKPOINTS_ARE_FOUND in planted.submit(broken_promises, range(30)).result()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", OF_HANDED_FILES, ids=lambda bug: bug.name)
+def test_a_step_of_a_drawn_pipeline_finds_other_files_with_a_bug(bug: Bug) -> None:
+    context = multiprocessing.get_context("spawn")
+    with ProcessPoolExecutor(1, context, initializer=plant, initargs=(bug,)) as planted:
+        assert Promise.FILES_ARE_HANDED_ON in planted.submit(broken_promises, range(30), of_pipelines=True).result()
+
+
+@pytest.mark.slow
+def test_drawn_pipelines_keep_all_promises() -> None:
+    assert broken_promises(range(15, 25), of_pipelines=True) == ""
 
 
 @pytest.mark.slow

@@ -55,6 +55,8 @@ class Draft(NamedTuple):
     leftovers: Sequence[Leftover] = ()
     checkpoints: Mapping[str, bytes] = {}
     """The records by which a rerun finds the checkpoints of its instances."""
+    folders: Mapping[str, bytes] = {}
+    """Likewise, for the folders that the job's finished instances have handed on."""
     commit: str = ""
     """The git commit of the workdirs that were sent for the predecessor."""
     cron_run: JobRow | None = None
@@ -207,7 +209,7 @@ def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission
     if draft.cron_run and admit_rerun(cluster, draft.cron_run):
         labels[CRON_LABEL] = draft.cron_run["labels"][CRON_LABEL]
     labelled = replace(submission, labels=labels)
-    kept = {LEFTOVERS: msgspec.json.encode(draft.leftovers), **draft.checkpoints}
+    kept = {LEFTOVERS: msgspec.json.encode(draft.leftovers), **draft.checkpoints, **draft.folders}
 
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
     framework_id = jobs.submit(cluster, labelled, f"again-{draft.predecessor}", NewBatch(spec), kept)

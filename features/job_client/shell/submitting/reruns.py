@@ -37,6 +37,7 @@ from mesos_actor.features.job_client.shell.sending.local_files import has_change
 from mesos_actor.features.job_client.shell.sending.workdirs import with_workdirs
 from mesos_actor.features.job_client.shell.submitting.batches import Draft
 from mesos_actor.features.jobs.batch.checkpoints import inherited_records
+from mesos_actor.features.jobs.batch.handed import inherited_folders
 from mesos_actor.features.jobs.batch.scheduler import with_changes
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.cron import SCHEDULED_TIME
@@ -131,7 +132,7 @@ def _draft(
         source = own[-1].job
         spec = own[-1].attempt.state.spec
         data = _next_definition(own, plan.chosen, changes, changed_groups=named or newest.tables)
-        _check_supplied(cluster, source, data, plan.chosen, passed)
+        _check_supplied(cluster, source, data, _with_makers(newest.attempt.state, plan.chosen), passed)
         _check_not_overridden(data, plan.chosen, changes.get("workdir", ""))
         _tell_of_code(source, data, plan.chosen)
         commit = "" if "workdir" in changes else source["labels"].get(COMMIT_LABEL, "")
@@ -144,6 +145,7 @@ def _draft(
         predecessor=job["framework_id"],
         leftovers=plan.leftovers(),
         checkpoints=_own_checkpoints(cluster, chain, plan.chosen),
+        folders=_own_folders(cluster, chain, plan),
         cron_run=rows[0] if CRON_LABEL in rows[0]["labels"] else None,
     )
 
@@ -195,6 +197,17 @@ def _own_checkpoints(cluster: Connection, chain: Sequence[_Earlier], chosen: Sel
     if own != everybodys:
         tell("the rerun does not get the checkpoints that another user's attempts have written")
     return own
+
+
+def _own_folders(cluster: Connection, chain: Sequence[_Earlier], plan: RerunPlan) -> dict[str, bytes]:
+    """Return `Draft.folders`, likewise. The rerun makes the files again that another user's attempts have handed on."""
+    if not any(earlier.attempt.state.handed.made for earlier in chain):
+        return {}
+
+    user = cluster.query("access")[0]["asker"]
+    last_foreign = max((at for at, earlier in enumerate(chain) if earlier.job["principal"] != user), default=-1)
+    own = [earlier.kept for earlier in chain[last_foreign + 1 :]]
+    return inherited_folders(own, plan.chosen, plan.left, *plan.running.values())
 
 
 def _open_dependencies(cluster: Connection, rows: list[JobRow], spec: BatchSpec, before: BatchState) -> list[str]:
@@ -299,6 +312,15 @@ def _last_settings(chain: Sequence[_Earlier], name: str, indexes: set[int]) -> T
 
 
 # -- what was sent earlier --------------------------------------------------------------------------------------------
+
+
+def _with_makers(batch: BatchState, chosen: Selection) -> Selection:
+    """Return `chosen`, and all instances that run again if the files that they have handed on to those are lost."""
+    wider = dict(chosen)
+    for group in reversed(batch.groups.values()):
+        for name in group.spec.files_from if group.spec.name in wider else ():
+            wider[name] = set(batch.groups[name].spec.all_indexes())
+    return wider
 
 
 def _files_in(table: Table) -> Iterator[tuple[str, Table]]:

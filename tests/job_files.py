@@ -34,6 +34,7 @@ _SMALLEST: dict[str, dict[str, Any]] = {
 }
 _NEEDS: dict[str, dict[str, Any]] = {
     "notify_every_run": {"notify": "ann"},
+    "files_from": {"after": ["map"]},
     "checkpoint_wait": {"checkpoint": "out"},
     "gpu_model": {"gpus": 1},
     "gpu_mem": {"gpus": 1},
@@ -65,7 +66,8 @@ def file_with(key: Key, value: Any) -> dict[str, Any]:
     table = {one: it for one, it in _SMALLEST[name].items() if one not in (key.name, *rivals)}
     table |= ({} if name in ("sidecar", "scale") else _NEEDS.get(key.name, {})) | {key.name: value}
     if name == "task":
-        return {"name": "b", "task": [{**_TASK, "name": "first" if key.name == "name" else "map"}, table]}
+        first = {**_TASK, "name": "first" if key.name == "name" else "map"}
+        return {"name": "b", "task": [first | ({"hand_on": "out"} if key.name == "files_from" else {}), table]}
     if name in ("sidecar", "init", "template"):
         return {**_SERVICE, "group_volumes": ["shared"] * (key.name == "group_volumes"), name: [table]}
     return table if name in ("batch", "cron", "service") else {**_SERVICE, name: table}

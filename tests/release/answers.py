@@ -49,6 +49,7 @@ def sample_answers() -> dict[str, Any]:
     matches = {
         "why": {"framework_id": str(batch)},
         "checkpoints/find": {"checkpoint": '{"path": "out", "line": "", "number": 1}'},
+        "checkpoints/handed": {"folders": "[]"},
         "endpoints": {"service": "web"},
         "fit": Needs(Role("shop"), Resources.of(cpus=100)).match(),
         "memory-share": needs.match(),

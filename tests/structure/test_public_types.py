@@ -33,7 +33,7 @@ def named_classes(package: ModuleType, name: str) -> set[str]:
 @pytest.mark.slow
 def test_every_class_in_a_public_signature_is_exported() -> None:
     # PathLike stands for `os.PathLike`. The others are in fields that only the library fills in and reads.
-    exported = {*dir(mesos_actor), "PathLike", "Details", "OutputFile", "Checkpoint"}
+    exported = {*dir(mesos_actor), "PathLike", "Details", "OutputFile", "Checkpoint", "HandedFolder"}
 
     assert [(name, kind) for name in dir(mesos_actor) for kind in named_classes(mesos_actor, name) - exported] == []
 

@@ -408,7 +408,7 @@ class BatchOrder:
     def needs_of(self, group: BatchGroup, indexes: Collection[int]) -> list[Instance]:
         """The instances whose folders these instances of an open group get."""
         needs: list[Instance] = []
-        for name in dict.fromkeys(group.spec.files_from if indexes else ()):
+        for name in dict.fromkeys(group.spec.files_from or ()) if indexes else ():
             if name in group.same_index:
                 needs += ((name, index) for index in indexes)
             else:

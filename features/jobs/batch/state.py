@@ -592,7 +592,9 @@ class BatchState(BatchOrder):
     def _note_folder(self, group: BatchGroup, instance: Instance) -> None:
         """Record the folder of the attempt that has just finished."""
         launched = self.instances[instance]
-        line: Lineage | Checkpoint = empty_folder(group.spec.hand_on, self.framework_id, instance, launched.attempt)
+        line: Lineage | Checkpoint = empty_folder(
+            group.spec.hand_on or "", self.framework_id, instance, launched.attempt
+        )
         if group.spec.checkpoint:
             line = self.lineages[instance]
         self.handed.note_made(instance, HandedFolder(path_of(instance), line.line, line.number, launched.agent_id))

@@ -36,7 +36,6 @@ _OF_A_SWEEP = "array each indexes max_running max_failures"
 _FILES = "stdout stderr output_files"
 _ATTENDED = {
     "after hold start_at nice": "only a submitted batch waits in the queue without its program; submit a batch",
-    "hand_on files_from defaults": "only a batch with several groups has steps; write a job file",
     "service mounts": "only a job that the cluster keeps can own services or borrow volumes; submit a batch",
 }
 _WORKERS = _ATTENDED | {
@@ -77,7 +76,6 @@ SERVICE = FrontEnd(
         f"{_OF_A_SWEEP} gang start_timeout": "its instances are alike and independent; set instances",
         _FILES: "it saves no files; read output with: mesos-actor logs",
         "checkpoint checkpoint_wait": "its instances keep their files in volumes; see [[volume]]",
-        "hand_on files_from defaults": "only a batch has steps; write each as a [[task]]",
         "hold start_at nice": "it does not wait in the batches' queue; apply the file when the service is due",
         "preemptible revocable exclusive": "its instances keep exactly what they request; see priority and scale",
     },

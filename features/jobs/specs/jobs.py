@@ -131,10 +131,10 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     host. Each rank of a gang gets the files of all ranks."""
     checkpoint_wait: Duration | msgspec.UnsetType = msgspec.UNSET
     """How long an instance waits while the host with its checkpoint is away, before it fails. The default is 24h."""
-    hand_on: str = ""
+    hand_on: str | msgspec.UnsetType = msgspec.UNSET
     """A folder of the sandbox whose files [later groups](../work/batches.md#files-between-steps) can ask for. It is
     empty at the start of each attempt, unless it is the `checkpoint` too."""
-    files_from: tuple[str, ...] = ()
+    files_from: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """Groups in `after` whose `hand_on` folders each task finds, read-only, as `from/GROUP/INDEX`. With `same-index` a
     task gets only the folder of its own index."""
     exclusive: bool = False
@@ -251,7 +251,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             self._check_folder(HANDED, f"{where}.files_from")
             if HANDED in (self.hand_on, self.checkpoint):
                 raise InvalidInput(f"{where}.files_from: the files arrive in `{HANDED}`; give your folder another name")
-        if not self.hand_on:
+        if self.hand_on is msgspec.UNSET or not self.hand_on:  # an empty name undoes a default
             return
 
         check_plain(self.name, where)
@@ -533,7 +533,7 @@ def _check_same_indexes(group: TaskSpec, other: TaskSpec, where: str) -> None:
 
 
 def _check_files_from(group: TaskSpec, awaited: Mapping[str, TaskSpec], where: str) -> None:
-    for name in group.files_from:
+    for name in group.files_from or ():
         if name not in awaited:
             advice = nearest(name, list(awaited)) or "; add it there"
             raise InvalidInput(f"{where}.files_from: {name!r} is not a group in `after`{advice}")
@@ -552,7 +552,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """The job's name."""
     task: tuple[TaskSpec, ...]
     """The groups of tasks, each under a `[[task]]` header."""
-    defaults: dict[str, Any] = {}
+    defaults: dict[str, Any] | msgspec.UnsetType = msgspec.UNSET
     """Keys of `[[task]]` that hold for each group that does not set them. Tables such as `env` are merged."""
     role: str = "*"
     """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""

@@ -130,6 +130,9 @@ EXAMPLES = {
     "warn_signal": '"USR2"',
     "requeues": "10",
     "checkpoint": '"out"',
+    "hand_on": '"out"',
+    "files_from": '["map"]',
+    "defaults": "{ retries = 2 }",
     "checkpoint_wait": '"2h"',
     "exclusive": "true",
     "hold": "true",
@@ -422,6 +425,10 @@ def _definition(kind: Struct) -> dict[str, Any]:
             found["pattern"] = f"^{PERCENTAGE.pattern}$"
         if key.name == "limits":
             found["propertyNames"] = {"enum": list(LIMIT_NAMES)}
+        if key.name == "defaults":
+            of_tasks = (other.name for other in keys_of(TaskSpec) if other.name != "name")
+            found["properties"] = {name: {"$ref": f"#/definitions/task/properties/{name}"} for name in of_tasks}
+            found["additionalProperties"] = False
         if _has_default(key):
             found["default"] = key.default
         properties[key.name] = found | {"examples": [tomllib.loads(f"it = {key.look_up(EXAMPLES)}")["it"]]}

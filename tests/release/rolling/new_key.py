@@ -12,11 +12,11 @@ from mesos_actor.protocol import releases
 from tests.release.promises import reachable
 
 NAME = "with-new-key"
-KEYS: dict[str, Any] = {}
+KEYS: dict[str, Any] = {"hand_on": "out"}
 """One new key with a value, such as `{"umask": "027"}`."""
 OPTIONS: tuple[str, ...] = ()
 """The same as options of `run`, if it has such an option."""
-LINE = "echo done"
+LINE = "test -d out && echo done"
 """The job's command. It prints `done` only if the key has had its effect."""
 ADDED_BY_ADMISSION = {"hidden_env", "requires_volumes"}
 """The new keys that no user writes. They are added only once the upgrade is finished, so no job is refused."""

@@ -37,7 +37,8 @@ OF_THE_PROCESS = {
 """What a host does to start a process once the task is there. The simulated hosts run no real process. If a host cannot
 do so, as for want of a file or a secret, the launch fails, and failed launches are drawn."""
 NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
-    BatchSpec: {"notify"},
+    # `defaults` are written into the groups before a batch is sent.
+    BatchSpec: {"notify", "defaults"},
     TaskSpec: OF_THE_PROCESS | {"item_files", "stdout", "stderr", "warn_signal"},
     # `after` is carried out by `apply`, which sends one service at a time.
     ServiceSpec: (OF_THE_PROCESS - {"env"}) | {"labels", "after", "notify", "requires_volumes"},

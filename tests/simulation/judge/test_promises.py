@@ -469,7 +469,7 @@ def words(text: str) -> str:
 @pytest.mark.parametrize("exemption", list(Exemption), ids=lambda exemption: exemption.name)
 def test_an_exemption_is_granted_by_the_users_documents(exemption: Exemption) -> None:
     assert exemption.sentence in words((ROOT / "docs" / exemption.page).read_text())
-    assert exemption.page.removeprefix("reference/") in PAGE.read_text()
+    assert ROOT / "docs" / exemption.page == PAGE or exemption.page.removeprefix("reference/") in PAGE.read_text()
 
 
 def test_the_page_lists_every_promise_with_its_grade() -> None:

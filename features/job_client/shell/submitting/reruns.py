@@ -318,7 +318,7 @@ def _with_makers(batch: BatchState, chosen: Selection) -> Selection:
     """Return `chosen`, and all instances that run again if the files that they have handed on to those are lost."""
     wider = dict(chosen)
     for group in reversed(batch.groups.values()):
-        for name in group.spec.files_from if group.spec.name in wider else ():
+        for name in (group.spec.files_from or ()) if group.spec.name in wider else ():
             wider[name] = set(batch.groups[name].spec.all_indexes())
     return wider
 

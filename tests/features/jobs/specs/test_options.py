@@ -16,8 +16,8 @@ from tests.cluster.front_ends.table import SCENES
 
 NO_OPTIONS = {"name", "task", "command", "shell", "files", "item_files", "output_marker", "hidden_env"}
 """Every scene has a name and a program, and users do not write the last three."""
-OF_A_BATCH = set(BatchSpec.__struct_fields__) - NO_OPTIONS
-OF_A_TASK = set(TaskSpec.__struct_fields__) - NO_OPTIONS - {"after"}  # a single group follows no other
+OF_A_BATCH = set(BatchSpec.__struct_fields__) - NO_OPTIONS - {"defaults"}  # options describe a single group
+OF_A_TASK = set(TaskSpec.__struct_fields__) - NO_OPTIONS - {"after", "hand_on", "files_from"}
 ALL_KEYS = OF_A_BATCH | (OF_A_TASK - {"container"}) | {f"container.{key}" for key in ContainerTable.__struct_fields__}
 
 

@@ -461,11 +461,21 @@ class MailSent(Message, frozen=True):
     error: Id[str] = ""
 
 
+class ProblemNotice(Value, frozen=True):
+    """A problem of a job that has appeared in `status`, or is over."""
+
+    kind: Id[str]
+    title: Text
+    text: Text = ""
+    is_over: bool = False
+
+
 class SendNotice(Message, frozen=True):
-    """The leader's request to its port `notices` to send a notification of a job's end. There is no answer."""
+    """The leader's request to its port `notices` to tell of a job's problem, or else its end. There is no answer."""
 
     recipients: Text
     framework_id: Id[FrameworkId]
     name: Text
     owner: Id[str]
     outcome: Text
+    problem: ProblemNotice | None = None

@@ -76,6 +76,7 @@ from mesos_actor.protocol.messages.registry import (
     SetQuotas,
     SetSecret,
     SetTeams,
+    SetToldProblems,
     SetWeight,
     TimeLimitsRecord,
     TransferJob,
@@ -379,7 +380,7 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
     if record.removed:
         return Applied((record,))
     outcome = command.outcome.encode("utf-8", "replace")[:MAX_OUTCOME_BYTES].decode("utf-8", "ignore")
-    changed = replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome)
+    changed = replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome, told_problems=())
     if command.awaits_history:
         changed = replace(changed, awaits_history=True)
     changed = replace(changed, job=job_after_removal(changed))
@@ -482,6 +483,18 @@ def _set_job_wait(state: RegistryState, _cluster: ClusterRecord, command: SetJob
     if record is None or record.removed or record.job is None or record.job.next_index != command.next_index:
         return Applied()  # the wait is over already
     return _put_job(state, record, replace(record.job, wait=command.wait), command.max_bytes)
+
+
+def _set_told_problems(state: RegistryState, _cluster: ClusterRecord, command: SetToldProblems) -> Applied | NotApplied:
+    record = state.frameworks.get(command.framework_id)
+    if record is None or record.removed:
+        return Applied()
+
+    changed = replace(record, told_problems=command.problems)
+    if problem := state.space_error(changed):
+        return NotApplied("full", problem)
+    state.put(changed)
+    return Applied((changed,), state.make_space())
 
 
 def _transfer_job(state: RegistryState, _cluster: ClusterRecord, command: TransferJob) -> Applied | NotApplied:
@@ -772,6 +785,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     RewriteRecords: rewrite_rules.rewrite_records,
     EndRestoreHold: _end_restore_hold,
     SetJobWait: _set_job_wait,
+    SetToldProblems: _set_told_problems,
     SetWeight: _set_weight,
     SetPastUse: _set_past_use,
     SetGivenPorts: _set_given_ports,

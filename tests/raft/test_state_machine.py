@@ -72,6 +72,7 @@ COMMANDS = (
     "AddInvitation",
     "AddJobKey",
     "SetJobWait",
+    "SetToldProblems",
     "TransferJob",
     "EndRestoreHold",
     "RaiseRelease",

@@ -1,4 +1,4 @@
-"""The master's port `notices`, which runs the operator's mail program when a job has ended."""
+"""The master's port `notices`, which runs the operator's mail program for a job's end or problem."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import os
 import subprocess
 from collections.abc import Mapping
 from functools import partial
+from typing import NamedTuple
 
 from mesos_actor.protocol.ids import Address, Principal, id_number
 from mesos_actor.protocol.messages.base import Message
@@ -26,13 +27,15 @@ nobody else's notices.
 """
 
 
-def run_mail_program(program: str, subject: str, recipients: str, variables: Mapping[str, str]) -> None:
-    """Run `PROGRAM -s SUBJECT RECIPIENTS` with an empty body. Raises OSError, SubprocessError."""
+def run_mail_program(program: str, subject: str, recipients: str, variables: Mapping[str, str], body: str = "") -> None:
+    """Run `PROGRAM -s SUBJECT RECIPIENTS` with `body` as its input. Raises OSError, SubprocessError."""
     # Nothing of the master's own environment is passed on but what finds programs and their settings.
     env = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ} | dict(variables)
     command = [program, "-s", subject, recipients]
     # Some mailers deliver in the background.
-    end = run_operator_program(command, timeout_s=TIMEOUT_S, env=env, may_leave_processes=True)
+    end = run_operator_program(
+        command, timeout_s=TIMEOUT_S, env=env, stdin=body.encode(errors="replace"), may_leave_processes=True
+    )
     if end.failure:
         raise subprocess.SubprocessError(f"{program}: {end.failure}")
 
@@ -41,8 +44,36 @@ def _one_line(text: str) -> str:
     return "".join(character if character.isprintable() else " " for character in text)
 
 
+class Mail(NamedTuple):
+    """What the mail program gets for one notice."""
+
+    subject: str
+    body: str
+    variables: dict[str, str]
+
+
+def compose_mail(notice: SendNotice) -> Mail:
+    """Return the mail for a notice."""
+    number = id_number(notice.framework_id)
+    facts = {"NAME": notice.name, "NUMBER": str(number), "OWNER": notice.owner}
+    problem = notice.problem
+    if problem is None:
+        news: str = state_of_outcome(notice.outcome)
+        facts |= {"STATE": news, "OUTCOME": notice.outcome}
+    else:
+        news = f"resolved: {problem.title}" if problem.is_over else problem.title
+        facts |= {"STATE": "resolved" if problem.is_over else "problem", "OUTCOME": problem.title}
+        facts["PROBLEM"] = problem.kind
+
+    # A problem quotes users' text, and `mail` takes a line that begins with a tilde for a command.
+    lines = problem.text.split("\n") if problem and problem.text else []
+    body = "".join(f"{_one_line(line).lstrip('~')}\n" for line in lines)
+    variables = {f"MESOS_ACTOR_JOB_{name}": _one_line(value) for name, value in facts.items()}
+    return Mail(_one_line(f"Job {number} ({notice.name}) of {notice.owner}: {news}"), body, variables)
+
+
 class NoticesPort(BasePort):
-    """The master's port that mails notices of ended jobs. `program` is the setting `mail_program`."""
+    """The master's port that mails notices of jobs. `program` is the setting `mail_program`."""
 
     def __init__(self, program: str) -> None:
         self._program = program
@@ -64,19 +95,9 @@ class NoticesPort(BasePort):
 
     def _deliver(self, notice: SendNotice) -> str:
         """Mail the notice. Returns why that has failed, if it has."""
-        number = id_number(notice.framework_id)
-        state = state_of_outcome(notice.outcome)
-        facts = {
-            "NAME": notice.name,
-            "NUMBER": str(number),
-            "OWNER": notice.owner,
-            "STATE": state,
-            "OUTCOME": notice.outcome,
-        }
-        variables = {f"MESOS_ACTOR_JOB_{name}": _one_line(value) for name, value in facts.items()}
-        subject = _one_line(f"Job {number} ({notice.name}) of {notice.owner}: {state}")
+        mail = compose_mail(notice)
         try:
-            run_mail_program(self._program, subject, notice.recipients, variables)
+            run_mail_program(self._program, mail.subject, notice.recipients, mail.variables, mail.body)
         except (OSError, ValueError, subprocess.SubprocessError) as error:
             return str(error)
         return ""

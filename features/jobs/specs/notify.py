@@ -1,4 +1,4 @@
-"""The job key `notify`: the addresses that get mail when a job ends."""
+"""The job key `notify`: the addresses that get mail when a job ends or has a problem."""
 
 from __future__ import annotations
 

@@ -61,6 +61,8 @@ class Draft(NamedTuple):
     """The git commit of the workdirs that were sent for the predecessor."""
     cron_run: JobRow | None = None
     """The job's first attempt, if a cron job has started that."""
+    stored: dict[str, Any] | None = None
+    """That cron job's batch, if `data` is made from it. The cron job then submits the rerun."""
     shell: OwnShell | None = None
     """The user's shell, if the batch is a typed command."""
 
@@ -161,6 +163,9 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
     Unavailable."""
     spec = draft.spec or checked_batch(draft.data, draft.written)
     _check_others(cluster, spec)
+    if draft.stored and not dry_run:
+        return _started(draft, spec, _submit_by_cron_job(cluster, draft))
+
     data, labels = admit(
         cluster, BATCH, draft.data, spec, passed=passed, shell=draft.shell, earlier_commit=draft.commit, dry_run=dry_run
     )
@@ -176,7 +181,10 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
         return {"kind": "batch", "name": spec.name, "change": "planned", "lines": lines, "can_start": can_start}
 
     advice.warn(cluster, spec.name, spec.role, shapes_of(spec), draft.by_options)
-    submitted = _submit(cluster, draft, spec, Submission("batch", data, labels))
+    return _started(draft, spec, _submit(cluster, draft, spec, Submission("batch", data, labels)))
+
+
+def _started(draft: Draft, spec: BatchSpec, submitted: str) -> Applied:
     applied = jobs.created("batch", spec.name, submitted)
     if draft.predecessor:
         count = sum(len(group.chosen()) for group in spec.task)
@@ -200,16 +208,32 @@ def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Subm
     return submit_batch(spec, submission, send)
 
 
+def _rerun_records(draft: Draft) -> dict[str, bytes]:
+    from mesos_actor.features.jobs.batch.records import LEFTOVERS
+
+    return {LEFTOVERS: msgspec.json.encode(draft.leftovers), **draft.checkpoints, **draft.folders}
+
+
+def _submit_by_cron_job(cluster: Connection, draft: Draft) -> str:
+    from mesos_actor.features.job_client.shell.submitting.cron_jobs import admit_rerun
+    from mesos_actor.features.job_client.shell.submitting.cron_reruns import rerun_by_cron_job
+
+    assert draft.cron_run is not None and draft.stored is not None
+    admit_rerun(cluster, draft.cron_run)
+    return rerun_by_cron_job(
+        cluster, draft.cron_run, draft.predecessor, draft.stored, draft.data, _rerun_records(draft)
+    )
+
+
 def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Submission) -> str:
     from mesos_actor.features.job_client.shell.finding.lookup import attempts_of
     from mesos_actor.features.job_client.shell.submitting.cron_jobs import admit_rerun, hand_over_rerun
-    from mesos_actor.features.jobs.batch.records import LEFTOVERS
 
     labels = submission.labels | {AGAIN_LABEL: draft.predecessor, REQUEST_LABEL: new_id()}
     if draft.cron_run and admit_rerun(cluster, draft.cron_run):
         labels[CRON_LABEL] = draft.cron_run["labels"][CRON_LABEL]
     labelled = replace(submission, labels=labels)
-    kept = {LEFTOVERS: msgspec.json.encode(draft.leftovers), **draft.checkpoints, **draft.folders}
+    kept = _rerun_records(draft)
 
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
     framework_id = jobs.submit(cluster, labelled, f"again-{draft.predecessor}", NewBatch(spec), kept)

@@ -14,6 +14,7 @@ from mesos_actor.features.job_client.shell.admitting.admission import admit, sha
 from mesos_actor.features.job_client.shell.admitting.image_pins import ImagePins
 from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, label, runs_of
 from mesos_actor.features.job_client.shell.submitting.steps import Step, Survey, refuse_other_role
+from mesos_actor.features.job_client.shell.submitting.time_zones import with_time_zone
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import cron_spec
@@ -65,6 +66,7 @@ class CronStep(Step):
             self._is_own = survey.is_own(self.job)
             refuse_other_role(self.job, spec.role, state["role"])
 
+        self._data = with_time_zone(self._data, self._before)
         self._pins = self._pins or ImagePins(self.cluster, spec.role, lambda: self._before)
         find_owners_job = partial(jobs.owners_job, self.job)
         self._data = admit(
@@ -74,9 +76,12 @@ class CronStep(Step):
         if self._changes:
             advice.warn(self.cluster, f"a run of {self.name}", spec.role, shapes_of(spec))
 
+    def _describe_schedule(self) -> str:
+        return f"{self._data['schedule']} ({self._data['time_zone']})"
+
     def plan(self) -> Iterator[Applied]:
         if self.job is None:
-            lines = [f"{self.name}: would be created, with the schedule {self._data['schedule']}"]
+            lines = [f"{self.name}: would be created, with the schedule {self._describe_schedule()}"]
         elif self._changes:
             lines = [f"{self.name}: its future runs would change", *difference_lines(self._changes)]
         else:
@@ -85,7 +90,10 @@ class CronStep(Step):
 
     def change(self) -> Iterator[Applied]:
         if self.job is None:
-            yield jobs.created("cron", self.name, jobs.submit(self.cluster, Submission("cron", self._data)))
+            created = jobs.created("cron", self.name, jobs.submit(self.cluster, Submission("cron", self._data)))
+            if "time_zone" not in self._written:
+                created["lines"][0] += f", with the schedule {self._describe_schedule()}"
+            yield created
             return
 
         after = self._before
@@ -121,7 +129,7 @@ def admit_rerun(cluster: Connection, run: JobRow) -> bool:
     own = {attempt["number"] for attempt in cluster.ask(partial(attempts_of, job=run))}
     runs = cluster.ask(partial(runs_of, cron_job=cron_jobs[0]))
     active = [other["number"] for other in runs if not has_ended(other) and other["number"] not in own]
-    if active and overlap == "skip":
+    if active and overlap in ("skip", "queue"):
         raise InvalidInput(
             f"the runs of {label(cron_jobs[0])} must not overlap, and job {active[-1]} is active; repeat this after: "
             f"{command('wait', active[-1])}"

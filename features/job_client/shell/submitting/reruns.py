@@ -5,7 +5,7 @@ The user gives a whole new definition, or only changes some settings of the job'
 instance has the settings of its own last run, so more memory for some instances changes nothing for the others.
 
 A rerun has the rights of whoever submits it, and names files on that user's machine. So the short form uses only the
-definitions that the same user has submitted.
+definitions that the same user has submitted. The run of a cron job is the exception: see `cron_reruns`.
 """
 
 from __future__ import annotations
@@ -35,9 +35,11 @@ from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, la
 from mesos_actor.features.job_client.shell.outputs.output_files import lost_instances
 from mesos_actor.features.job_client.shell.sending.local_files import has_changed
 from mesos_actor.features.job_client.shell.sending.workdirs import with_workdirs
-from mesos_actor.features.job_client.shell.submitting.batches import Draft
+from mesos_actor.features.job_client.shell.submitting.batches import REQUEST_LABEL, Draft
+from mesos_actor.features.job_client.shell.submitting.cron_reruns import read_stored_batch
 from mesos_actor.features.jobs.batch.checkpoints import inherited_records
 from mesos_actor.features.jobs.batch.handed import inherited_folders
+from mesos_actor.features.jobs.batch.records import CHANGES
 from mesos_actor.features.jobs.batch.scheduler import with_changes
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.cron import SCHEDULED_TIME
@@ -127,6 +129,11 @@ def _draft(
         spec = changes.spec or batch_spec(changes.data)
         _check_same_instances(newest.attempt.state.spec, spec)
         draft = changes._replace(data=_with_chosen(changes.data, plan.chosen, newest.attempt.state.spec), spec=None)
+    elif stored := _stored_batch(cluster, chain, changes, passed):
+        spec = batch_spec(stored)
+        data = _with_chosen(stored, plan.chosen, newest.attempt.state.spec)
+        groups = [group | changes if group["name"] in (named or newest.tables) else group for group in data["task"]]
+        draft = Draft(data | {"task": groups}, changes, stored=stored)
     else:
         own = _own_attempts(cluster, chain)
         source = own[-1].job
@@ -140,12 +147,13 @@ def _draft(
         draft = Draft(data, changes, commit=commit, shell=_earlier_shell(source, passed))
 
     _tell_of_others(job, plan)
+    owner = rows[0]["principal"] if draft.stored else ""
     return draft._replace(
         data=draft.data | {"after": _open_dependencies(cluster, rows, spec, newest.attempt.state)},
         predecessor=job["framework_id"],
         leftovers=plan.leftovers(),
-        checkpoints=_own_checkpoints(cluster, chain, plan.chosen),
-        folders=_own_folders(cluster, chain, plan),
+        checkpoints=_own_checkpoints(cluster, chain, plan.chosen, owner),
+        folders=_own_folders(cluster, chain, plan, owner),
         cron_run=rows[0] if CRON_LABEL in rows[0]["labels"] else None,
     )
 
@@ -159,6 +167,32 @@ def _read_attempt(cluster: Connection, job: JobRow) -> _Earlier:
     state = BatchState(batch_spec(data), kept)
     attempt = Attempt(job["framework_id"], state, is_live=not has_ended(job), has_finished=state_of(job) == "finished")
     return _Earlier(job, attempt, data, {table["name"]: table for table in data["task"]}, kept)
+
+
+def _stored_batch(
+    cluster: Connection, chain: Sequence[_Earlier], changes: Table, passed: Sequence[str]
+) -> Table | None:
+    """Return the present batch of the job's cron job, if the rerun is to be made from that. An owner who has changed
+    the run itself keeps those changes instead. Raises InvalidInput if a colleague's rerun cannot use it."""
+    if CRON_LABEL not in chain[0].job["labels"] or passed or changes.keys() - SETTINGS:
+        return None
+
+    newest = chain[-1]
+    is_owner = cluster.query("access")[0]["asker"] == chain[0].job["principal"]
+    if is_owner and (REQUEST_LABEL in newest.job["labels"] or CHANGES in newest.kept or changes):
+        return None
+
+    stored = read_stored_batch(cluster, chain[0].job)
+    if stored is None:
+        return None
+    try:
+        _check_same_instances(newest.attempt.state.spec, batch_spec(stored))
+    except InvalidInput:
+        if is_owner:
+            return None
+        backfill = command("cron", "backfill", id_number(chain[0].job["labels"][CRON_LABEL]), "TIME")
+        raise InvalidInput(f"the cron job has other instances now; to run that time anew, use: {backfill}") from None
+    return stored
 
 
 def _own_attempts(cluster: Connection, chain: Sequence[_Earlier]) -> list[_Earlier]:
@@ -186,25 +220,26 @@ def _own_attempts(cluster: Connection, chain: Sequence[_Earlier]) -> list[_Earli
     return own
 
 
-def _own_checkpoints(cluster: Connection, chain: Sequence[_Earlier], chosen: Selection) -> dict[str, bytes]:
-    """Return `Draft.checkpoints`. Another user's records do not count, since they could name any checkpoint."""
+def _own_checkpoints(cluster: Connection, chain: Sequence[_Earlier], chosen: Selection, owner: str) -> dict[str, bytes]:
+    """Return `Draft.checkpoints` of a rerun that belongs to `owner`, or else to this user. Another user's records do
+    not count, since they could name any checkpoint."""
     everybodys = inherited_records([earlier.kept for earlier in chain], chosen)
     if not everybodys:
         return {}
 
-    user = cluster.query("access")[0]["asker"]
+    user = owner or cluster.query("access")[0]["asker"]
     own = inherited_records([earlier.kept for earlier in chain if earlier.job["principal"] == user], chosen)
     if own != everybodys:
         tell("the rerun does not get the checkpoints that another user's attempts have written")
     return own
 
 
-def _own_folders(cluster: Connection, chain: Sequence[_Earlier], plan: RerunPlan) -> dict[str, bytes]:
+def _own_folders(cluster: Connection, chain: Sequence[_Earlier], plan: RerunPlan, owner: str) -> dict[str, bytes]:
     """Return `Draft.folders`, likewise. The rerun makes the files again that another user's attempts have handed on."""
     if not any(earlier.attempt.state.handed.made for earlier in chain):
         return {}
 
-    user = cluster.query("access")[0]["asker"]
+    user = owner or cluster.query("access")[0]["asker"]
     last_foreign = max((at for at, earlier in enumerate(chain) if earlier.job["principal"] != user), default=-1)
     own = [earlier.kept for earlier in chain[last_foreign + 1 :]]
     return inherited_folders(own, plan.chosen, plan.left, *plan.running.values())

@@ -11,13 +11,17 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.history import job_rows
+from mesos_actor.features.jobs.cron import SCHEDULED_TIME
 from mesos_actor.features.jobs.hosting.condensed import CondensedLog
 from mesos_actor.protocol.errors import Unanswered
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.instructions import Rerun, encode
+from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.jobs import SubmitJob
 from mesos_actor.runtime.client import Client
 from mesos_actor.testing import Run, SimCluster
 from tests.features.history.old_cluster import batch, let_the_registry_forget, team_cluster, type_command
-from tests.features.jobs.job_cluster import instruct, outcome, rows, submit
+from tests.features.jobs.job_cluster import ask, instruct, outcome, rows, submit
 from tests.features.slurm.simulated import sbatch
 
 WHOLE = "--name sweep --instances 3 -- false"
@@ -152,6 +156,39 @@ def test_the_name_of_a_cron_job_reruns_its_latest_run() -> None:
     rerun(sim, "tick")
 
     assert report(sim, 1)["attempts"] == [1, 2]
+
+
+@pytest.mark.parametrize(("principal", "options"), [("ann", ""), ("abe", ""), ("abe", "--mem 77")])
+def test_whoever_reruns_a_cron_jobs_run_finishes_that_job_with_the_present_file(principal: str, options: str) -> None:
+    def file(last: str) -> dict[str, Any]:
+        steps = [{"name": "extract", "command": ["true"]}, {"name": "load", "command": [last], "after": ["extract"]}]
+        return {"name": "tick", "role": "ads", "schedule": "@yearly", "task": steps}
+
+    sim = team_cluster()
+    type_command(sim, "access set abe --rights kill,exec", "cluster")
+    cron_job = submit(sim, "cron", file("false"))
+    instruct(sim, cron_job, "trigger")
+    sim.run(5)
+    instruct(sim, cron_job, "apply", spec=file("true"))
+
+    assert rerun(sim, f"tick {options}", principal).strip().endswith("2")
+    assert report(sim, 1)["attempts"] == [1, 2]
+    assert report(sim, 1)["state"] == "finished"
+    assert {job["principal"] for job in rows(sim, "frameworks")} == {"ann"}
+    assert [process.task_id.partition(".")[0] for process in sim.ledger()] == ["extract", "load", "load"]
+    first, second = instruct(sim, cron_job)["runs"]
+    assert first["scheduled"] == second["scheduled"] == definition(sim, 2)["task"][1]["env"][SCHEDULED_TIME]
+    assert (definition(sim, 2)["task"][1].get("mem") == "77") == bool(options)
+    assert rows(sim, "problems") == []
+
+
+def test_a_colleague_who_may_not_change_a_cron_job_cannot_have_it_submit_a_rerun() -> None:
+    sim = team_cluster()
+    type_command(sim, "access set abe --rights kill", "cluster")
+    cron_job = submit(sim, "cron", batch("tick", "false") | {"schedule": "@yearly", "role": "ads"})
+    run = Rerun(cron_job, cron_job, 0, {"t": {"command": ["true"]}})
+
+    assert ask(sim, Instruct(OperationId("rerun"), cron_job, encode(run)), "abe").reason == "unauthorized"
 
 
 def definition(sim: SimCluster, number: int) -> Any:

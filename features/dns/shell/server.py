@@ -9,29 +9,31 @@ import ipaddress
 import random
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, NamedTuple, cast
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, cast
 
-import dns.exception
-import dns.flags
-import dns.message
 import dns.name
-import dns.opcode
 import dns.rcode
 import dns.rrset
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, SOA, SRV, A
 
 from mesos_actor.actors.endpoint_list import Endpoint, EndpointList
+from mesos_actor.features.dns.shell.wire import (
+    MAX_RECORDS,
+    Answer,
+    Query,
+    Section,
+    parse_query,
+    render_portable,
+    render_response,
+    render_sections,
+)
 from mesos_actor.protocol.errors import ConfigError, InvalidInput, Unavailable
 
-MIN_UDP_BYTES = 512
-"""The size of a UDP response that every DNS client accepts."""
-MAX_UDP_BYTES = 8_192
-"""The largest DNS response over UDP."""
-MAX_TCP_BYTES = 65_535
-"""The largest DNS response over TCP."""
-MAX_RECORDS = 1_000
-"""Limit on the records of one answer."""
+MAX_ANSWERS = 2_000
+"""The most questions whose answers are kept. The largest answer has about 100 kB."""
 MAX_DOMAIN_CHARS = 200
 """The longest domain of the zone."""
 _DOMAIN = re.compile(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*\.?", re.IGNORECASE | re.ASCII)
@@ -42,11 +44,18 @@ LookUp = Callable[[str], Awaitable[EndpointList]]
 """A function that returns a service's endpoints, whose hosts are IP addresses. Raises Unavailable."""
 
 
-class Records(NamedTuple):
-    """The sections of a DNS answer. Each record is a set of its own, so that truncation keeps the records that fit."""
+@dataclass(slots=True)
+class _Subject:
+    """A question for a name of the zone, and its answer for the endpoints that the name's service had last."""
 
-    answer: Sequence[dns.rrset.RRset] = ()
-    additional: Sequence[dns.rrset.RRset] = ()
+    name: dns.name.Name
+    rdtype: int
+    label: str
+    """The name without the zone's domain."""
+    service: str
+    """The service whose endpoints the name stands for; empty if its records never change."""
+    answer: Answer | None = None
+    endpoints: tuple[Endpoint, ...] = ()
 
 
 class Zone:
@@ -61,62 +70,82 @@ class Zone:
         self._ttl_s = ttl_s
         self._look_up = look_up
         self._soa = dns.rrset.from_text(origin, ttl_s, IN, SOA, f"{origin} hostmaster.{origin} 1 60 60 600 {ttl_s}")
+        # The TTL of the SOA record limits negative caching.
+        self._no_records = Answer(dns.rcode.NOERROR, (Section(), render_portable(self._soa)))
+        self._no_name = self._no_records._replace(rcode=dns.rcode.NXDOMAIN)
+        self._subject_of = lru_cache(MAX_ANSWERS)(self._parse_subject)
 
     async def answer(self, packet: bytes, over_tcp: bool) -> bytes | None:
         """Return the response to a packet, or None if the packet is not a DNS query."""
-        try:
-            query = dns.message.from_wire(packet)
-            response = dns.message.make_response(query, our_payload=MAX_UDP_BYTES, pad=0)
-        except (dns.exception.DNSException, ValueError):
+        query = parse_query(packet)
+        if query is None:
             return None
-        response.set_rcode(await self._fill(query, response))
-        max_bytes = MAX_TCP_BYTES if over_tcp else max(MIN_UDP_BYTES, min(query.payload, MAX_UDP_BYTES))
-        return response.to_wire(max_size=max_bytes, prefer_truncation=True)
+        return render_response(query, await self._answer_to(query), over_tcp)
 
-    async def _fill(self, query: dns.message.Message, response: dns.message.Message) -> dns.rcode.Rcode:
-        if query.opcode() != dns.opcode.QUERY:
-            return dns.rcode.NOTIMP
-        if query.edns > 0:
-            return dns.rcode.BADVERS
-        if len(query.question) != 1:
-            return dns.rcode.FORMERR
-        question = query.question[0]
-        if question.rdclass != IN or not question.name.is_subdomain(self._origin):
-            return dns.rcode.REFUSED
-        try:
-            records = await self._records(question.name)
-        except Unavailable:
-            return dns.rcode.SERVFAIL
-        response.flags |= dns.flags.AA
-        if records is not None and (
-            wanted := [record_set for record_set in records.answer if record_set.rdtype == question.rdtype]
-        ):
-            response.answer.extend(wanted)
-            response.additional.extend(records.additional)
-        else:
-            response.authority.append(self._soa)  # its TTL limits negative caching
-        return dns.rcode.NXDOMAIN if records is None else dns.rcode.NOERROR
+    async def _answer_to(self, query: Query) -> Answer:
+        if query.error:
+            return Answer(query.error)
+        subject = self._subject_of(query.name, query.rdtype) if query.rdclass == IN else None
+        if subject is None:
+            return Answer(dns.rcode.REFUSED)
 
-    async def _records(self, name: dns.name.Name) -> Records | None:
-        """All records of a name in the zone; None if the name does not exist."""
+        endpoints: tuple[Endpoint, ...] = ()
+        if subject.service:
+            try:
+                found = await self._look_up(subject.service)
+            except Unavailable:
+                return Answer(dns.rcode.SERVFAIL)
+            if not found.exists:
+                return self._no_name
+            endpoints = found.endpoints
+
+        if subject.answer is None or (endpoints is not subject.endpoints and endpoints != subject.endpoints):
+            subject.answer = self._build_answer(subject, endpoints)
+        subject.endpoints = endpoints
+        return subject.answer
+
+    def _parse_subject(self, wire_name: bytes, rdtype: int) -> _Subject | None:
+        """Return None for a name outside the zone."""
+        name, _ = dns.name.from_wire(wire_name, 0)
+        if not name.is_subdomain(self._origin):
+            return None
+
+        label = name.relativize(self._origin).to_text()
+        service = label
+        if name == self._origin or _TARGET_NAME.fullmatch(label):
+            service = ""
+        elif srv := _SRV_NAME.fullmatch(label):
+            service = srv[2] + (srv[4] or "")
+        return _Subject(name, rdtype, label, service)
+
+    def _build_answer(self, subject: _Subject, endpoints: Sequence[Endpoint]) -> Answer:
+        name = subject.name
+        additional: list[dns.rrset.RRset] = []
         if name == self._origin:
-            return Records([self._soa])
-        text = name.relativize(self._origin).to_text().lower()
-        if target := _TARGET_NAME.fullmatch(text):
-            return Records([self._address(name, str(ipaddress.ip_address(bytes.fromhex(target[1]))))])
-        srv = _SRV_NAME.fullmatch(text)
-        found = await self._look_up(srv[2] + (srv[4] or "") if srv else text)
-        if not found.exists:
-            return None
-        if srv:
-            return self._services(name, found.endpoints[:MAX_RECORDS], srv[1] or "", srv[3])
-        hosts = list({endpoint.host for endpoint in found.endpoints})
-        return Records([self._address(name, host) for host in random.sample(hosts, min(len(hosts), MAX_RECORDS))])
+            records = [self._soa]
+        elif target := _TARGET_NAME.fullmatch(subject.label):
+            records = [self._address(name, str(ipaddress.ip_address(bytes.fromhex(target[1]))))]
+        elif srv := _SRV_NAME.fullmatch(subject.label):
+            records, additional = self._services(name, endpoints[:MAX_RECORDS], srv[1] or "", srv[3])
+        else:
+            hosts = list({endpoint.host for endpoint in endpoints})
+            random.shuffle(hosts)
+            records = [self._address(name, host) for host in hosts]
+
+        wanted = [record for record in records if record.rdtype == subject.rdtype]
+        if not wanted:
+            return self._no_records
+        if subject.rdtype in (A, AAAA):  # most clients take the first address
+            return Answer(dns.rcode.NOERROR, render_sections(name, wanted), is_rotated=True)
+        return Answer(dns.rcode.NOERROR, render_sections(name, wanted, (), additional))
 
     def _address(self, name: dns.name.Name, host: str) -> dns.rrset.RRset:
         return dns.rrset.from_text(name, self._ttl_s, IN, AAAA if ":" in host else A, host)
 
-    def _services(self, name: dns.name.Name, endpoints: Sequence[Endpoint], port_name: str, protocol: str) -> Records:
+    def _services(
+        self, name: dns.name.Name, endpoints: Sequence[Endpoint], port_name: str, protocol: str
+    ) -> tuple[list[dns.rrset.RRset], list[dns.rrset.RRset]]:
+        """Return the SRV records, and the addresses of their targets."""
         answer = []
         targets = {}
         for endpoint in endpoints:
@@ -126,7 +155,7 @@ class Zone:
                 target = dns.name.from_text(f"{ipaddress.ip_address(endpoint.host).packed.hex()}.addr", self._origin)
                 targets[target] = endpoint.host
                 answer.append(dns.rrset.from_text(name, self._ttl_s, IN, SRV, f"0 1 {port.number} {target}"))
-        return Records(answer, [self._address(target, host) for target, host in targets.items()])
+        return answer, [self._address(target, host) for target, host in targets.items()]
 
 
 MAX_PENDING = 1_000

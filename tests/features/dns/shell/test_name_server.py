@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import dns.asyncquery
+import dns.edns
 import dns.flags
 import dns.message
+import dns.opcode
+import dns.rcode
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from mesos_actor.actors.endpoint_list import Endpoint, EndpointList
 from mesos_actor.features.dns.shell import endpoints as cache
+from mesos_actor.features.dns.shell import server, wire
 from mesos_actor.features.dns.shell.server import Zone, serving
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.messages.values import NamedPort
@@ -74,6 +81,75 @@ def test_a_long_answer_is_truncated_over_udp_and_whole_over_tcp() -> None:
         assert len(whole.answer[0]) == 99
 
     asyncio.run(ask())
+
+
+def ask(zone: Zone, query: dns.message.Message, over_tcp: bool = False) -> dns.message.Message:
+    return dns.message.from_wire(asyncio.run(zone.answer(query.to_wire(), over_tcp)) or b"")
+
+
+def test_an_answer_is_built_when_the_endpoints_change_and_fits_each_query(monkeypatch: pytest.MonkeyPatch) -> None:
+    render = Mock(wraps=server.render_sections)
+    monkeypatch.setattr(server, "render_sections", render)
+    hosts = ["10.0.0.1"]
+
+    async def look_up_anew(_service: str) -> EndpointList:
+        return on(*hosts)
+
+    zone = Zone("mesos", 1, look_up_anew)
+    cookie = dns.edns.GenericOption(dns.edns.COOKIE, b"12345678")
+    for name, options in (("_web._tcp.mesos", []), ("_wEb._TCP.Mesos", [cookie])):
+        query = dns.message.make_query(name, "SRV", use_edns=0 if options else None, options=options or None)
+        response = ask(zone, query)
+        assert query.is_response(response)
+        assert response.question[0].name.to_text() == f"{name}."
+        assert (response.edns, len(response.answer[0])) == (query.edns, 1)
+    assert render.call_count == 1
+
+    hosts.append("10.0.0.2")
+    assert len(ask(zone, query).answer[0]) == 2
+    assert render.call_count == 2
+
+
+def test_each_address_comes_first_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(wire, "random", Mock(randrange=Mock(side_effect=range(99))))
+    query = dns.message.make_query("big.mesos", "A")
+
+    assert len({str(ask(ZONE, query).answer[0][0]) for _ in range(99)}) == 99
+
+
+@pytest.mark.parametrize(("payload", "is_cut"), [(1_232, True), (3_500, False), (8_192, False)])
+def test_services_are_cut_between_records_and_lose_their_addresses_first(payload: int, is_cut: bool) -> None:
+    query = dns.message.make_query("_big._tcp.mesos", "SRV", payload=payload)
+    response = ask(ZONE, query)
+
+    assert len(asyncio.run(ZONE.answer(query.to_wire(), False)) or b"") <= payload
+    assert bool(response.flags & dns.flags.TC) == is_cut == (len(response.answer[0]) < 99)
+    assert (len(response.additional) == 99) == (payload == 8_192)
+
+
+def test_a_query_of_another_form_is_refused_with_its_code() -> None:
+    notice = dns.message.make_query("web.mesos", "A")
+    notice.set_opcode(dns.opcode.NOTIFY)
+    queries = {
+        "NOTIMP": notice,
+        "BADVERS": dns.message.make_query("web.mesos", "A", use_edns=1),
+        "FORMERR": dns.message.Message(),
+        "REFUSED": dns.message.make_query("web.mesos", "A", "CH"),
+    }
+
+    assert [dns.rcode.to_text(ask(ZONE, query).rcode()) for query in queries.values()] == list(queries)
+
+
+@given(st.lists(st.tuples(st.integers(0, 43), st.integers(0, 255)), max_size=4), st.integers(0, 50))
+def test_a_damaged_query_gets_a_valid_response_or_none(changes: list[tuple[int, int]], size: int) -> None:
+    packet = bytearray(dns.message.make_query("_web._tcp.mesos", "SRV", use_edns=0, id=7).to_wire())
+    for place, value in changes:
+        packet[place] = value
+
+    response = asyncio.run(ZONE.answer(bytes(packet[:size]), False))
+    if response is not None:
+        assert response[:2] == packet[:2]
+        assert dns.message.from_wire(response).flags & dns.flags.QR
 
 
 def test_the_cache_shares_one_query_and_outlasts_the_masters(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 from datetime import datetime, time, timedelta
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
@@ -47,6 +47,34 @@ def distance_ms(text: str, option: str) -> int:
     if re.fullmatch(r"[\d.,\s]+", text):
         raise InvalidInput(f"{option}: {text!r} is ambiguous; write a time of day like 22:00, or add a unit, as in 30m")
     return duration_ms(text, option)
+
+
+class Period(NamedTuple):
+    """A span of time, in microseconds since 1970. Without an end, `until_us` is infinite."""
+
+    since_us: int
+    until_us: float
+
+
+def period_us(since: str, until: str, now: datetime) -> Period:
+    """Parse `--since` and `--until` into microseconds since 1970. A time of day is its latest past occurrence; for
+    `until`, the first one after `since`. Times are in the zone of `now`. Raises InvalidInput."""
+    start = _moment("--since", since, now) if since else None
+    end = _moment("--until", until, now, after=start) if until else None
+    if start and end and end.timestamp() < start.timestamp():
+        raise InvalidInput(f"--until: {until!r} is before --since {since!r}; exchange them")
+    return Period(round(start.timestamp() * 1e6) if start else 0, end.timestamp() * 1e6 if end else float("inf"))
+
+
+def _moment(option: str, text: str, now: datetime, after: datetime | None = None) -> datetime:
+    moment = parse_moment(text, after or now, "next" if after else "last")
+    if moment is not None:
+        return moment
+
+    try:
+        return datetime.fromtimestamp(now.timestamp() - distance_ms(text, option) / 1_000, now.tzinfo)
+    except (ValueError, OverflowError, InvalidInput):
+        raise InvalidInput(f"{option}: {text!r} is not a time; write 10m, 03:05 or 2026-12-24T03:05") from None
 
 
 def unix_time_s(text: str, option: str) -> int:

@@ -20,12 +20,12 @@ from mesos_actor.apps.cli.output import Row, note, printable
 from mesos_actor.apps.terminal.style import PLAIN, Style, colour_of
 from mesos_actor.apps.terminal.table import INDENT
 from mesos_actor.features.job_client.shell.finding.names import job_id
-from mesos_actor.protocol.errors import InvalidInput, Unavailable
+from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
-from mesos_actor.runtime.moments import distance_ms, parse_moment
+from mesos_actor.runtime.moments import period_us
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.explanations import HostHolder
@@ -104,27 +104,6 @@ def poll(cluster: Connection, what: str, match: dict[str, str], show: Callable[[
 
 def local_time(time_us: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(time_us // 1_000_000))
-
-
-def period_us(since: str, until: str, now: datetime) -> tuple[int, float]:
-    """Parse `--since` and `--until` into microseconds since 1970. A time of day is its latest past occurrence; for
-    `until`, the first one after `since`. Times are in the zone of `now`. Raises InvalidInput."""
-    start = _moment("--since", since, now) if since else None
-    end = _moment("--until", until, now, after=start) if until else None
-    if start and end and end.timestamp() < start.timestamp():
-        raise InvalidInput(f"--until: {until!r} is before --since {since!r}; exchange them")
-    return round(start.timestamp() * 1e6) if start else 0, end.timestamp() * 1e6 if end else float("inf")
-
-
-def _moment(option: str, text: str, now: datetime, after: datetime | None = None) -> datetime:
-    moment = parse_moment(text, after or now, "next" if after else "last")
-    if moment is not None:
-        return moment
-
-    try:
-        return datetime.fromtimestamp(now.timestamp() - distance_ms(text, option) / 1_000, now.tzinfo)
-    except ValueError, OverflowError, InvalidInput:
-        raise InvalidInput(f"{option}: {text!r} is not a time; write 10m, 03:05 or 2026-12-24T03:05") from None
 
 
 def _shown_kind(kind: str) -> str:

@@ -122,7 +122,7 @@ def _period_us(since: str, until: str) -> tuple[int, int]:
 
     from datetime import datetime
 
-    from mesos_actor.apps.cli.events import period_us
+    from mesos_actor.runtime.moments import period_us
 
     since_us, until_us = period_us(since, until, datetime.now())
     return max(0, since_us), max(1, round(until_us)) if until else 0

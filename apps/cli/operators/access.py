@@ -10,7 +10,7 @@ from typing import Annotated
 import msgspec
 from typer import Argument, BadParameter, Option
 
-from mesos_actor.apps.cli.events import Since, Until, local_time, period_us
+from mesos_actor.apps.cli.events import Since, Until, local_time
 from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
 from mesos_actor.apps.cli.output import Column, fail, note, print_rows, printable
 from mesos_actor.apps.terminal.listing import listing
@@ -29,6 +29,7 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.access import changed_table
 from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.moments import period_us
 
 Name = Annotated[str, Argument(metavar="NAME", help="A user, or @GROUP.")]
 DryRun = Annotated[bool, Option("--dry-run", help="Show the resulting table and change nothing.")]

@@ -7,11 +7,12 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli.events import event_texts, period_us
+from mesos_actor.apps.cli.events import event_texts
 from mesos_actor.apps.cli.views.why_view import print_answer
 from mesos_actor.apps.terminal.style import PLAIN, Style
 from mesos_actor.features.jobs.summary import AGAIN_LABEL
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.moments import period_us
 
 NOW = datetime(2026, 6, 10, 3, 12)
 

@@ -17,8 +17,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.master import Master
-from mesos_actor.apps.cli import app, events, history
-from mesos_actor.apps.cli.events import period_us
+from mesos_actor.apps.cli import app, events, history, logs
 from mesos_actor.features.history.job_rows import to_row
 from mesos_actor.features.history.shell.port import HistoryPort
 from mesos_actor.features.history.shell.store import HistoryStore
@@ -33,6 +32,7 @@ from mesos_actor.protocol.messages.registry import CollectRecords, FrameworkReco
 from mesos_actor.runtime import progress
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.moments import period_us
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, rows, submission, submit
 from tests.features.slurm.simulated import sbatch
@@ -209,6 +209,7 @@ def type_command(sim: SimCluster, line: str, principal: str = "ann") -> Typed:
             patch.setattr(module, "time", SimpleNamespace(time=now.timestamp))
         patch.setattr(events, "period_us", lambda since, until, _now: period_us(since, until, now))
         patch.setattr(history, "period_us", events.period_us)
+        patch.setattr(logs, "period_us", events.period_us)
         _count_work(sim, patch, cost)
         status = _run(shlex.split(line))
 

@@ -63,13 +63,14 @@ async def newest_tasks(client: Client, target: JobTarget, most: int = 0) -> list
 
 
 async def tasks_of_attempt(
-    client: Client, target: JobTarget, most: int | None = 0, view: Literal["", "newest"] = ""
+    client: Client, target: JobTarget, most: int | None = 0, view: Literal["", "newest"] = "", **period_us: int
 ) -> list[TaskRow]:
-    """Like `tasks_of`, but without the other attempts of the target's job."""
+    """Like `tasks_of`, but without the other attempts of the target's job. `since_us` and `until_us` limit the rows of
+    the history."""
     match: dict[str, str] = {"framework_id": target.job["framework_id"]}
     tasks: dict[str, TaskRow] = {}
     if most is not None:
-        past = await read_history(client, "tasks", match | _instance_match(target.part), most, view=view)
+        past = await read_history(client, "tasks", match | _instance_match(target.part), most, view=view, **period_us)
         tasks = {task["task_id"]: task for task in await locate_tasks(client, past)}
 
     for task in sorted(await client.query("tasks", match), key=lambda task: task["launched_us"]):

@@ -9,10 +9,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from weakref import WeakValueDictionary
 
 from mesos_actor.actors.file_cursor import dropped_text, truncated_text
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, label, latest_run
 from mesos_actor.features.job_client.shell.finding.names import find_job
+from mesos_actor.features.job_client.shell.finding.periods import ran_during, tasks_during
 from mesos_actor.features.job_client.shell.finding.tasks import (
     JobTarget,
     chosen_tasks,
+    is_live,
     latest_attempts,
     newest_tasks,
     read_hosts,
@@ -21,6 +24,7 @@ from mesos_actor.features.job_client.shell.finding.tasks import (
 from mesos_actor.features.jobs.report.sums import is_failure
 from mesos_actor.features.jobs.summary import has_ended, instance_of, kind_of
 from mesos_actor.protocol.errors import MesosActorError, NotFound, Unavailable
+from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.messages.containers import STREAMS
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.resources.text import printable_text
@@ -30,6 +34,7 @@ from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.clients.agent_client import SandboxClient, not_started_text, read_task
 from mesos_actor.runtime.clients.read_ahead import fan_out_reads
 from mesos_actor.runtime.fan_out import await_turn
+from mesos_actor.runtime.moments import Period
 from mesos_actor.runtime.progress import tell
 
 if TYPE_CHECKING:
@@ -60,6 +65,12 @@ def _sandbox_of(task: TaskRow) -> tuple[str, str]:
     return task["agent_id"], task["container_id"]
 
 
+async def newest_attempt(client: Client, target: JobTarget) -> JobTarget:
+    """Return the target in its job's latest run and rerun. Raises NotFound for a cron job that has not run."""
+    run = await latest_run(client, target.job)
+    return JobTarget(run if target.names_attempt() else (await attempts_of(client, run))[-1], target.part)
+
+
 class _UnreadFile(NamedTuple):
     task: TaskRow
     path: str
@@ -69,6 +80,9 @@ class _UnreadFile(NamedTuple):
 class LogReader:
     """A reader of a job's logs, which reads the files `paths` in the target's sandboxes, and passes each piece to
     `on_data` after its path. With several tasks, each line begins with its task's id, or for calls with their worker's.
+
+    It reads each instance's latest attempt, or with `period` all tasks that have run then. Lines have no times, so
+    those tasks' files are read whole.
     """
 
     def __init__(
@@ -78,13 +92,17 @@ class LogReader:
         paths: Sequence[str],
         on_data: Callable[[str, bytes], None],
         only_failed: bool,
+        period: Period | None = None,
     ) -> None:
         self._client = client
         self._target = target
         self._only_failed = only_failed
         self._paths = paths
         self._on_data = on_data
+        self._period = period
         self._has_prefixes = False
+        #: Whether a prefix also names the job, because runs and reruns use the same ids for their tasks.
+        self._names_jobs = False
         #: The hosts that do not answer, so that each is waited for once.
         self._silent: set[str] = set()
         #: How far each file of a sandbox was read; the one that was read last is at the end.
@@ -120,7 +138,22 @@ class LogReader:
             )
 
     async def read_once(self, tail: int | None) -> None:
-        """Read what there is, and pass it on task after task. Raises NotFound if no task has started."""
+        """Read what there is, and pass it on task after task. Raises NotFound if no task has started, unless a period
+        is given."""
+        if self._period is None:
+            tasks = self._wanted(await self._latest_tasks())
+        else:
+            tasks = self._wanted(await tasks_during(self._client, self._target, self._period))
+            self._names_jobs = len({task["framework_id"] for task in tasks}) > 1
+            if not tasks:
+                what = "no failed task" if self._only_failed else "no task"
+                tell(f"{what} of {self._target.part or label(self._target.job)} is known to have run in that period")
+
+        has_several = len(set(map(_sandbox_of, tasks))) > 1
+        self._has_prefixes = has_several or (self._only_failed and not self._target.part)
+        await self._read_in_order(tasks, tail)
+
+    async def _latest_tasks(self) -> list[TaskRow]:
         tasks = await (tasks_of if self._only_failed else newest_tasks)(self._client, self._target)
         if not tasks:
             await chosen_tasks(self._client, self._target)
@@ -128,11 +161,13 @@ class LogReader:
         if latest and all(task["state"] == TaskState.STAGING and not task["container_id"] for task in latest):
             tell(not_started_text(latest[0]["task_id"]))
 
-        if not self._only_failed:
-            self._tell_of_earlier_attempts(latest)
-        tasks = self._wanted(tasks if self._only_failed else latest)
+        if self._only_failed:
+            return tasks
+        self._tell_of_earlier_attempts(latest)
+        return latest
+
+    async def _read_in_order(self, tasks: Sequence[TaskRow], tail: int | None) -> None:
         tasks = list({_sandbox_of(task): task for task in tasks}.values())
-        self._has_prefixes = len(tasks) > 1 or (self._only_failed and not self._target.part)
         files = [_UnreadFile(task, path, tail) for task in tasks for path in self._paths]
         await fan_out_reads(
             self._client, files, lambda file: (file.task, [file.path]), lambda file: self._read(*file, follow=False)
@@ -141,15 +176,20 @@ class LogReader:
     async def follow(self, tail: int | None) -> None:
         """Read what there is, and then all that the target's tasks write, also those that start later."""
         client = self._client
+        past = [] if self._period is None else await self._read_ended(self._period, tail)
         target = self._target
         job = self._target.job
         tasks = await tasks_of(client, target)
         instances = max(len({instance_of(task["task_id"]) for task in tasks}), job.get("progress", {}).get("wanted", 2))
-        self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
-        wanted = tasks if self._only_failed else latest_attempts(tasks)
-        if not self._only_failed:
+        self._has_prefixes |= not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
+        if self._period is not None:
+            wanted = [task for task in tasks if ran_during(task, self._period)]
+        elif self._only_failed:
+            wanted = tasks
+        else:
+            wanted = latest_attempts(tasks)
             self._tell_of_earlier_attempts(wanted)
-        seen = set(map(_key_of, tasks)) - set(map(_key_of, wanted))
+        seen = (set(map(_key_of, tasks)) - set(map(_key_of, wanted))) | set(map(_key_of, past))
         turns = asyncio.Semaphore(MAX_FOLLOWED)
         readers = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
         is_last = has_ended(job)
@@ -182,6 +222,17 @@ class LogReader:
             tasks = await tasks_of(client, target, 0 if is_last else None)
             tail = None
 
+    async def _read_ended(self, period: Period, tail: int | None) -> list[TaskRow]:
+        """Read and return the period's ended tasks. The target becomes the run that is left to follow."""
+        tasks = await tasks_during(self._client, self._target, period)
+        ended = [task for task in tasks if not is_live(task)]
+        self._has_prefixes = True
+        self._names_jobs = len({task["framework_id"] for task in tasks}) > 1
+        await self._read_in_order(self._wanted(ended), tail)
+
+        self._target = await newest_attempt(self._client, self._target)
+        return ended
+
     async def _catch_up(self, tasks: Sequence[TaskRow]) -> None:
         """Read the rest of the files whose hosts were away and are back, as after a reboot."""
         hosts = await read_hosts(self._client, {file.task["agent_id"] for file in self._unread})
@@ -205,7 +256,8 @@ class LogReader:
             self._postpone(_UnreadFile(task, path, tail))
             return
         worker = task.get("executor_id") if kind_of(self._target.job) == "calls" else ""
-        prefix = f"[{printable_text(worker or task['task_id'])}] ".encode() if self._has_prefixes else b""
+        of_job = f" of job {id_number(task['framework_id'])}" if self._names_jobs else ""
+        prefix = f"[{printable_text(worker or task['task_id'])}{of_job}] ".encode() if self._has_prefixes else b""
         rest = b""
         try:
             sandbox = SandboxClient(self._client, task)

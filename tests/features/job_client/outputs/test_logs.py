@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import cast
 
 import pytest
@@ -10,7 +11,10 @@ import pytest
 from mesos_actor.features.job_client.shell.finding.tasks import latest_attempts
 from mesos_actor.features.job_client.shell.outputs import logs
 from mesos_actor.features.job_client.shell.outputs.logs import LogReader
+from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.rows.tasks import TaskRow
+from mesos_actor.simulation.world.commands import Run
+from mesos_actor.testing import SimCluster
 from tests.features.history.old_cluster import batch, team_cluster, type_command
 from tests.features.jobs.job_cluster import instruct, outcome, submit
 
@@ -93,3 +97,51 @@ def test_status_names_the_task_that_has_failed_and_not_its_replacement(replaceme
     status = type_command(sim, "status").text
     assert "Last, web.0.3: " in status
     assert "logs --stderr web.0.3" in status
+
+
+def prefixes(sim: SimCluster, line: str) -> list[str]:
+    """Return who has written each line that a command prints."""
+    typed = type_command(sim, line)
+    assert typed.status == 0, typed.text
+    return re.findall(r"^\[(.*)\] word$", typed.text, re.MULTILINE)
+
+
+@pytest.mark.slow
+def test_a_period_has_the_instances_that_an_update_has_replaced() -> None:
+    sim = team_cluster(runs=lambda _: Run(duration_us=None, stdout=b"word\n"))
+    service = {"name": "web", "command": ["serve"], "cpus": 0.1, "mem": 32}
+    job = submit(sim, "service", service)
+    for version in ("2", "3"):
+        sim.run(100)
+        instruct(sim, job, "apply", spec=service | {"command": ["serve", version]})
+    sim.run(100)
+
+    assert prefixes(sim, "logs web --since 1h") == ["web.0.1", "web.0.2", "web.0.3"]
+    assert prefixes(sim, "logs web.0 --since 150s") == ["web.0.2", "web.0.3"]
+    assert prefixes(sim, "logs web --until 150s") == ["web.0.1", "web.0.2"]
+    assert type_command(sim, "logs web --since 170s --until 130s").text == "word\n"
+    assert "no task of web" in type_command(sim, "logs web --until 1h").text
+
+
+@pytest.mark.slow
+def test_a_period_has_all_runs_of_a_cron_job_unless_one_run_is_named() -> None:
+    sim = team_cluster()
+    job = submit(sim, "cron", batch("tick", "echo", "word") | {"schedule": "@yearly"})
+    for _ in range(3):
+        instruct(sim, job, "trigger")
+        sim.run(100)
+    runs = [f"tick.0 of job {id_number(job) + number}" for number in (1, 2, 3)]
+
+    assert prefixes(sim, "logs tick --since 1h") == runs
+    assert prefixes(sim, "logs tick.0 --since 250s") == runs[1:]
+    assert prefixes(sim, "logs tick --since 1h --until 150s") == runs[:2]
+    assert prefixes(sim, "logs tick --since 1h --follow") == runs
+    assert type_command(sim, f"logs {id_number(job) + 1} --since 1h").text == "word\n"
+
+
+@pytest.mark.slow
+def test_a_period_has_the_retries_of_a_batch() -> None:
+    sim = team_cluster(runs=lambda _: Run(exit_status=1, stdout=b"word\n"))
+    outcome(sim, submit(sim, "batch", batch("part", "work", retries=1)))
+
+    assert prefixes(sim, "logs part --since 1h") == ["part.0", "part.0.1"]

@@ -193,6 +193,7 @@ class Agent(Actor):
         self.syncs = FileSyncs(settings.boot_id, self.registration, self.resources, self.conditions)
         self.gpu_use = GpuUse(settings, self.registration, self.streams, self.workload)
         self.requests = ClientRequests(self.workload, self.gpu_use, settings.gc_delay_ms, self._is_unfetched)
+        self.held_reads = self.requests.held_reads
         self.executors = Executors(
             settings, self.registration, self.reports, self.workload, self.resources, self.syncs, self.requests
         )

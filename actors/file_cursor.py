@@ -6,6 +6,9 @@
     it has grown        the answer begins at the cursor
     it was rotated      offsets keep their meaning, but old bytes are gone: the answer begins after the cursor
     it was truncated    as by `> /dev/stderr`: the cursor lies beyond the end, and starts again at 0
+
+At the file's end, a reader sets `ReadFile.wait_ms`, and the agent answers when there is news. Only a file that nobody
+watches is polled: one outside the sandbox, one on a host of 0.7, or one beyond the host's limits.
 """
 
 from __future__ import annotations
@@ -13,13 +16,16 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from mesos_actor.protocol.backoff import Backoff
-from mesos_actor.protocol.messages.containers import FileData
+from mesos_actor.protocol.messages.containers import MAX_WAIT_MS, FileData
 from mesos_actor.protocol.resources.text import size_text
 
+FIRST_WAIT_MS = 1_000
+"""The time for which an agent holds a reader's first read. What a task leaves beside its stream as it starts, a warning
+or the note of a redirection, ends no wait, so the waits only grow as the reader goes on."""
 MIN_POLL_S = 0.05
-"""The shortest pause between two reads of a file that does not grow."""
+"""The shortest pause between two reads of a file that nobody watches."""
 MAX_POLL_S = 1.0
-"""The longest pause between two reads of a file that does not grow."""
+"""The longest pause between two reads of a file that nobody watches."""
 
 
 class Piece(NamedTuple):
@@ -44,6 +50,7 @@ class FileCursor:
         """Where the next read begins. Before the first answer it may be negative, to count from the end."""
         self._size_bytes = 0
         self._pauses_s = Backoff(MIN_POLL_S, MAX_POLL_S)
+        self._waits_ms = Backoff(FIRST_WAIT_MS, MAX_WAIT_MS)
 
     def advance(self, answer: FileData) -> Piece:
         """Move past the bytes of an answer that has no error, and return them."""
@@ -80,8 +87,14 @@ class FileCursor:
         self.offset_bytes += skipped_bytes
         return skipped_bytes
 
+    def next_wait_ms(self) -> int:
+        """Return `ReadFile.wait_ms` for a read at the file's end."""
+        return self._waits_ms.next()
+
     def next_pause_s(self) -> float:
-        """Return how long to wait after a read that brought nothing. The pauses grow until the file does."""
+        """Return the pause after a read that has neither waited nor brought anything. The pauses grow until the file
+        does.
+        """
         return self._pauses_s.next()
 
 

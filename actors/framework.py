@@ -151,6 +151,7 @@ class SchedulingActions(Protocol):
         length_bytes: int,
         operation_id: OperationId,
         consumed_bytes: int | None,
+        wait_ms: int,
     ) -> None: ...
     def query(self, what: str, match: Mapping[str, str], operation_id: OperationId, after: str) -> None: ...
     def write_file(
@@ -544,6 +545,7 @@ class Framework(Callbacks):
         operation_id: str = "",
         *,
         consumed_bytes: int | None = None,
+        wait_s: float = 0,
     ) -> None:
         """Read from a task's sandbox. `on_file` gets the result, at most once.
 
@@ -558,8 +560,11 @@ class Framework(Callbacks):
             operation_id: An id of your choice, which the result carries. A second call with it repeats the request, and
                 there is still only one result.
             consumed_bytes: For a stream with `OutputLimit.is_attached`: how much of it you will not read again.
+            wait_s: To follow a file: if it ends at the offset, the result comes when it grows, when the task ends, or
+                after this time, at most 30 s. Pause before the next read if an empty result lacks `is_watched`.
         """
-        self._driving().read_file(status, path, offset_bytes, length_bytes, OperationId(operation_id), consumed_bytes)
+        piece = path, offset_bytes, length_bytes
+        self._driving().read_file(status, *piece, OperationId(operation_id), consumed_bytes, round(wait_s * 1_000))
 
     def write_file(
         self, status: Status, path: str, data: bytes, offset_bytes: int, end: bool = False, operation_id: str = ""

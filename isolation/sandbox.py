@@ -30,6 +30,7 @@ from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
 from mesos_actor.isolation.launcher.output_note import NOTE_NAMES, WARNINGS_NAME, files_of
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.launcher.sandbox_layout import FIXED_PATH
+from mesos_actor.isolation.output.changes import FileChanges
 from mesos_actor.isolation.output.files import STREAMS, OutputFiles, Span, open_sandbox
 from mesos_actor.isolation.output.sizes import printed_bytes
 from mesos_actor.isolation.pipeline.paths import sandbox_of
@@ -45,6 +46,7 @@ from mesos_actor.protocol.messages.containers import (
     MAX_LISTINGS,
     AddSamples,
     CollectGarbage,
+    FileChanged,
     FileData,
     FileList,
     FindHomes,
@@ -328,6 +330,7 @@ class FileSandbox:
         self._threads = Threads(1, "garbage")
         self._readers = Threads(1, "reads")
         self._listings = 0
+        self._changes: FileChanges | None = None
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
@@ -359,6 +362,8 @@ class FileSandbox:
     def close(self) -> None:
         """Stop deleting after the current file."""
         self._collector.stop.set()
+        if self._changes is not None:
+            self._changes.close()
         self._readers.close()
         self._threads.close()
 
@@ -367,6 +372,9 @@ class FileSandbox:
         return HomesFound(message.operation_id, find_used_homes(self._work_dir))
 
     def _read_for(self, sender: Address, message: ReadFile) -> None:
+        if message.wait_ms and self._changes is None:
+            self._changes = FileChanges(partial(self._outlet.send, sender))
+
         if not message.team_name:
             self._outlet.send(sender, self._read(message))
         elif self._readers.unfinished(message.team_name) >= MAX_WAITING_READS:
@@ -384,11 +392,20 @@ class FileSandbox:
         except InvalidInput as error:
             return FileData(message.operation_id, message.offset_bytes, 0, error=str(error))
 
+        is_watched = bool(message.wait_ms) and self._watch(sandbox, message)  # first, so that no write is missed
         answer = self._read_curve(sandbox, message) if message.path == CURVE else read_files(sandbox, message)
         if answer.error and not self._is_readable(sandbox):
             removal = self._removals.find(sandbox, message.container_id)
             return replace(answer, error=removal_error(removal), problem="removed")
-        return answer
+        return replace(answer, is_watched=True) if is_watched else answer
+
+    def _watch(self, sandbox: str, message: ReadFile) -> bool:
+        assert self._changes is not None
+        try:
+            with _opened(sandbox, message.path, os.O_PATH) as file:
+                return self._changes.watch(file, FileChanged(message.container_id, message.path))
+        except (OSError, ValueError):  # the read says what is wrong
+            return False
 
     def _read_curve(self, sandbox: str, message: ReadFile) -> FileData:
         try:

@@ -11,11 +11,12 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts import held_reads
 from mesos_actor.actors.agent_parts.gpu_use import GpuUse
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import UNKNOWN, TaskRun, Workload
 from mesos_actor.protocol.flow import PIECE_BYTES
-from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, id_number, local
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, id_number
 from mesos_actor.protocol.job_keys import acting_in, split_limited
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import MAX_PAGE, Query, QueryResult
@@ -51,7 +52,7 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
 from mesos_actor.protocol.senders import Sender
 
-SANDBOX = local("sandbox")
+SANDBOX = held_reads.SANDBOX
 """The address of the port that reads sandboxes."""
 SOME_CONTAINERS = OperationId("some")
 """The operation id of a measurement of only some containers."""
@@ -156,6 +157,7 @@ class ClientRequests:
     ) -> None:
         self.kept_ms = kept_ms
         """How long a sandbox stays after its task's end."""
+        self.held_reads = held_reads.HeldReads(workload, self._read_refusal)
         self._is_unfetched = is_unfetched
         self._gpu_use = gpu_use
         self._load_rows: tuple[str, ...] = ()
@@ -199,19 +201,29 @@ class ClientRequests:
     @handles(ReadFile, ListFiles, sender=Sender.ANYBODY)
     def on_read(self, ctx: Context, sender: Address, message: ReadFile | ListFiles) -> None:
         """Forward the request to the sandbox port, if the sender may read each sandbox that it names."""
-        shared = message.whole_files if isinstance(message, ReadFile) else ()
-        containers = [message.container_id, *(place.container_id for place in shared)]
-        if not all(may_read(self._workload, ctx.principal, message.framework_id, name) for name in containers):
-            self._refuse(ctx, sender, message, "unauthorized", read_refusal_text(ctx.principal))
+        if problem := self._read_refusal(ctx.principal, message):
+            self._refuse(ctx, sender, message, "unauthorized", problem)
+        elif isinstance(message, ReadFile) and self.held_reads.takes(ctx.principal, message):
+            self._note_consumed(ctx, message)
+            self.held_reads.hold(ctx, sender, self._for_port(message))
         elif (name := self._add_pending(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):
                 self._note_consumed(ctx, message)
-                access = self._workload.access
-                owner = _info_of(self._workload, message.framework_id).principal
-                team = access.team_of(owner) if access.enforced else ""
-                length_bytes = max(0, min(message.length_bytes, MAX_READ_BYTES))
-                message = replace(message, length_bytes=length_bytes, team_name=team)
+                message = replace(self._for_port(message), wait_ms=0)
             ctx.send(SANDBOX, replace(message, operation_id=name))
+
+    def _read_refusal(self, principal: Principal, request: ReadFile | ListFiles) -> str:
+        shared = request.whole_files if isinstance(request, ReadFile) else ()
+        containers = [request.container_id, *(place.container_id for place in shared)]
+        if all(may_read(self._workload, principal, request.framework_id, name) for name in containers):
+            return ""
+        return read_refusal_text(principal)
+
+    def _for_port(self, read: ReadFile) -> ReadFile:
+        access = self._workload.access
+        owner = _info_of(self._workload, read.framework_id).principal
+        team = access.team_of(owner) if access.enforced else ""
+        return replace(read, length_bytes=max(0, min(read.length_bytes, MAX_READ_BYTES)), team_name=team)
 
     def _note_consumed(self, ctx: Context, read: ReadFile) -> None:
         """Note how much of a stream was consumed. Only a read by the job's owner counts."""
@@ -279,6 +291,8 @@ class ClientRequests:
             ctx.send(waiting.sender, replace(message, operation_id=waiting.request.operation_id))
         elif message.operation_id in self._on_file:
             self._on_file.pop(message.operation_id)(ctx, message)
+        elif isinstance(message, FileData):
+            self.held_reads.on_file(ctx, message)
 
     # -- rows -------------------------------------------------------------------------------------------------------
 

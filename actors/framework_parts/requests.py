@@ -12,7 +12,7 @@ from mesos_actor.actors.built_in_framework import no_instructions_text
 from mesos_actor.actors.framework_parts.link import LeaderLink
 from mesos_actor.protocol.backoff import Repeats
 from mesos_actor.protocol.errors import LocalError
-from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, address, node_of
+from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, Node, OperationId, TaskId, address, node_of
 from mesos_actor.protocol.message_sizes import encoded
 from mesos_actor.protocol.messages.clients import Query
 from mesos_actor.protocol.messages.containers import FileData, PullImage, ReadFile, SampleJob, WriteFile
@@ -137,6 +137,7 @@ class Requests:
         length_bytes: int,
         operation_id: OperationId,
         consumed_bytes: int | None,
+        wait_ms: int,
     ) -> None:
         message = ReadFile(
             status.container_id,
@@ -146,6 +147,8 @@ class Requests:
             length_bytes,
             operation_id,
             consumed_bytes=consumed_bytes,
+            wait_ms=wait_ms,
+            task_id=status.task_id if wait_ms else TaskId(""),
         )
         self._ask_for_file("read_file", status.agent_id, message)
 

@@ -14,14 +14,18 @@ from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.file_cursor import FileCursor
 from mesos_actor.features.commands.results import CommandState
 from mesos_actor.features.commands.runs import Attempt, Chunk, CommandRun
-from mesos_actor.protocol.flow import Flow, Flows
+from mesos_actor.protocol.flow import MIN_PIECE_BYTES, Flow, Flows
 from mesos_actor.protocol.messages.containers import FileData, FileProblem
 
 MAX_IN_FLIGHT = 128
 """Limit on the reads that await an agent's answer; further reads wait for their turn."""
+MAX_HELD = 5_000
+"""Limit on the open requests up to which agents are asked to hold one. The driver takes only so many."""
 PATIENCE_S = 15.0
 """How long a failing read is retried, unless it follows a running command or the masters are away too. An agent
 restarts within this time."""
+LATE_S = 5.0
+"""How long after its time the answer to a held read is still awaited."""
 ABSENT_S = 10.0
 """A failing read fails again within this time, unless this host has slept."""
 TIMER = "read/"
@@ -35,6 +39,8 @@ class _Request:
     flow: Flow
     is_final: bool
     """Whether the attempt had ended when the request was sent."""
+    is_held: bool = False
+    """Whether the agent was asked to wait for the file to grow."""
     answer: FileData | None = None
 
 
@@ -51,6 +57,8 @@ class OutputCursor:
     """The attempt of the last error. A further read continues after it."""
     ahead: deque[_Request] = field(default_factory=deque)
     """The requests for the chunks after the next one."""
+    is_at_end: bool = False
+    """Whether the latest request has found nothing after the position."""
 
 
 @dataclass(slots=True, eq=False)
@@ -67,7 +75,7 @@ class _Read:
 
 class Reads:
     """The scheduler's unfinished reads of files in commands' sandboxes. Each is in one of four places: parked, queued,
-    in flight, or pausing between polls.
+    in flight, or pausing. A read pauses while its agent holds it, and after a failure.
     """
 
     def __init__(self, framework: BuiltInFramework) -> None:
@@ -127,6 +135,9 @@ class Reads:
         offset_bytes = cursor.position.offset_bytes
         if cursor.ahead and cursor.ahead[0].piece.start != offset_bytes:  # the file was rotated or truncated
             _drop_ahead(cursor)
+        if not cursor.ahead and cursor.is_at_end and self._may_hold(cursor):
+            self._hold(read, flow)
+            return
         if not cursor.ahead:
             self._ask(cursor, flow, range(offset_bytes, offset_bytes + flow.piece_bytes))
         while flow.has_space(ahead_bytes := cursor.ahead[-1].piece.stop - offset_bytes):
@@ -143,13 +154,31 @@ class Reads:
             self._in_flight[request.number] = read
             self._framework.set_timer(TIMER + request.number, flow.wait_s(request.number, self._framework.now_s))
 
+    def _may_hold(self, cursor: OutputCursor) -> bool:
+        is_running = cursor.attempt is not None and cursor.attempt.end is None
+        return cursor.follow and is_running and len(self._unanswered) < MAX_HELD
+
+    def _hold(self, read: _Read, flow: Flow) -> None:
+        """Ask the agent to answer when the file grows. Such a request takes no turn and no share of the window. If the
+        pause ends without its answer, an ordinary request follows."""
+        cursor = read.cursor
+        cursor.is_at_end = False
+        read.is_final = False
+        offset_bytes = cursor.position.offset_bytes
+        wait_s = cursor.position.next_wait_ms() / 1_000
+        request = self._send(cursor, flow, range(offset_bytes, offset_bytes + MIN_PIECE_BYTES), wait_s)
+        self._pause(request.number, read, wait_s + LATE_S)
+
     def _ask(self, cursor: OutputCursor, flow: Flow, piece: range) -> None:
-        assert cursor.attempt is not None and cursor.attempt.status is not None
-        self._requests += 1
-        request = _Request(str(self._requests), piece, flow, is_final=cursor.attempt.end is not None)
-        self._unanswered[request.number] = request
+        request = self._send(cursor, flow, piece)
         cursor.ahead.append(request)
         flow.add(request.number, len(piece), self._framework.now_s)
+
+    def _send(self, cursor: OutputCursor, flow: Flow, piece: range, wait_s: float = 0) -> _Request:
+        assert cursor.attempt is not None and cursor.attempt.status is not None
+        self._requests += 1
+        request = _Request(str(self._requests), piece, flow, cursor.attempt.end is not None, is_held=wait_s > 0)
+        self._unanswered[request.number] = request
         self._framework.read_file(
             cursor.attempt.status,
             cursor.path,
@@ -157,7 +186,9 @@ class Reads:
             len(piece),
             request.number,
             consumed_bytes=cursor.position.offset_bytes,
+            wait_s=wait_s,
         )
+        return request
 
     def _at_end(self, read: _Read) -> None:
         """The cursor's attempt has no more bytes: go on to the next attempt, wait for news of the job, or finish."""
@@ -165,6 +196,7 @@ class Reads:
         if cursor.follow and cursor.attempt is not None and cursor.attempt.next is not None:
             cursor.attempt = cursor.attempt.next
             cursor.position = FileCursor()
+            cursor.is_at_end = False
             _drop_ahead(cursor)
             self._queued.append(read)
         elif cursor.follow and cursor.run.result is None:
@@ -184,12 +216,14 @@ class Reads:
             request.flow.answer(request.number, len(file.data), self._framework.now_s)
 
         read = self._in_flight.pop(request.number, None)
+        if request.is_held and request.number in self._paused_jobs:
+            read = self._unpause(request.number)
         if read is not None:
             self._framework.cancel_timer(TIMER + request.number)
-            self._answered(read, file)
+            self._answered(read, file, request.is_held)
             self._send_queued()
 
-    def _answered(self, read: _Read, file: FileData) -> None:
+    def _answered(self, read: _Read, file: FileData, was_held: bool = False) -> None:
         if file.error:
             self._failed(file.operation_id, read, file.error, file.problem)
             return
@@ -201,6 +235,7 @@ class Reads:
 
         read.failing_since_s = None
         piece = read.cursor.position.advance(file)
+        read.cursor.is_at_end = piece.is_at_end
         if piece.data:
             read.reply(Chunk(piece.data, skipped_bytes=piece.skipped_bytes, was_truncated=read.was_truncated))
         elif piece.was_truncated:
@@ -208,8 +243,10 @@ class Reads:
             self._queued.append(read)
         elif read.is_final or not read.cursor.follow:
             self._at_end(read)
-        else:
-            self._pause(file.operation_id, read)
+        elif file.is_watched or (not was_held and self._may_hold(read.cursor)):
+            self._queued.append(read)
+        else:  # the agent cannot watch the file, or the task has ended and the news of that is on its way
+            self._back_off(file.operation_id, read)
 
     def _failed(self, number: str, read: _Read, error: str, problem: FileProblem = "") -> None:
         cursor = read.cursor
@@ -217,6 +254,7 @@ class Reads:
         attempt = cursor.attempt
         assert attempt is not None
         _drop_ahead(cursor)
+        cursor.is_at_end = False
         was_absent = self._framework.is_away or now_s - read.failed_s > ABSENT_S
         if read.failing_since_s is None or was_absent or (cursor.follow and attempt.end is None):
             read.failing_since_s = now_s
@@ -233,20 +271,28 @@ class Reads:
             return
         # A restarted agent may have another address, which comes with the answer.
         self._framework.reconcile({attempt.location.task_id: attempt.location.agent_id})
-        self._pause(number, read)
+        self._back_off(number, read)
 
-    def _pause(self, number: str, read: _Read) -> None:
+    def _back_off(self, number: str, read: _Read) -> None:
         cursor = read.cursor
         has_ended_since = not read.is_final and cursor.attempt is not None and cursor.attempt.end is not None
-        self._pausing.setdefault(cursor.run, {})[number] = read
-        self._paused_jobs[number] = cursor.run
-        self._framework.set_timer(TIMER + number, 0 if has_ended_since else cursor.position.next_pause_s())
+        self._pause(number, read, 0 if has_ended_since else cursor.position.next_pause_s())
 
-    def _resume(self, number: str) -> None:
+    def _pause(self, number: str, read: _Read, pause_s: float) -> None:
+        run = read.cursor.run
+        self._pausing.setdefault(run, {})[number] = read
+        self._paused_jobs[number] = run
+        self._framework.set_timer(TIMER + number, pause_s)
+
+    def _unpause(self, number: str) -> _Read:
         run = self._paused_jobs.pop(number)
-        self._queued.append(self._pausing[run].pop(number))
+        read = self._pausing[run].pop(number)
         if not self._pausing[run]:
             del self._pausing[run]
+        return read
+
+    def _resume(self, number: str) -> None:
+        self._queued.append(self._unpause(number))
 
     def on_timer(self, number: str) -> None:
         """End a pause, or give up on an unanswered request."""

@@ -370,7 +370,9 @@ READ_BYTES = 64 << 10
 MAX_LAG_BYTES = 4 * READ_BYTES
 """How far a page may fall behind a task's output before it skips to the end."""
 READ_US = SECOND_US // 2
-"""The interval at which a task's output is polled."""
+"""The least time between two reads of a task's output."""
+WAIT_MS = 4_000
+"""How long the agent may hold such a read until the task prints. That is within `TIMEOUT_US`."""
 TIMEOUT_US = 5 * SECOND_US
 """The time after which an unanswered read of a task's output is repeated."""
 
@@ -384,6 +386,7 @@ class _File(msgspec.Struct):
     asked_us: int = 0
     is_last: bool = False
     """Whether the task had ended when that read was sent."""
+    is_at_end: bool = False
     is_over: bool = False
 
 
@@ -414,6 +417,8 @@ class OutputReader:
             self._files = {"stdout": _File(), "stderr": _File()}
         self._agent = Address(visibility.state.holder_of_files(task, leader))
         if not visibility.may_read_sandbox(followed.job, task.role):
+            for file in self._files.values():
+                file.asked = ""  # the agent may hold a read from before
             return self._tell("Only the task's owner, its team and operators may read its output.")
         if not (task.container_id and self._agent) or task.state is TaskState.STAGING:
             return self._tell("The task has no sandbox." if task.state in TERMINAL else "The task has not started yet.")
@@ -426,7 +431,10 @@ class OutputReader:
             file.asked_us = ctx.now_us
             file.is_last = task.state in TERMINAL
             where = (task.container_id, task.framework_id, path, file.cursor.offset_bytes, READ_BYTES)
-            ctx.send(self._agent, ReadFile(*where, OperationId(file.asked), agent_id=task.agent_id))
+            read = ReadFile(*where, OperationId(file.asked), agent_id=task.agent_id)
+            if file.is_at_end and not file.is_last:
+                read = msgspec.structs.replace(read, wait_ms=WAIT_MS, task_id=task.task_id)
+            ctx.send(self._agent, read)
         return self._tell("The task's agent does not answer; trying again.") if is_late else None
 
     def handle_answer(self, sender: Address, answer: FileData) -> dict[str, Any] | None:
@@ -459,6 +467,7 @@ class OutputReader:
             skipped_bytes += len(data) + file.cursor.skip_to_last(READ_BYTES)
             data = b""
 
+        file.is_at_end = piece.is_at_end
         file.is_over = file.is_last and piece.is_at_end
         if not (piece.data or file.is_over or self._notice != self._lasting_notice()):
             return None

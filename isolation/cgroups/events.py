@@ -3,7 +3,7 @@ log.
 
 One inotify descriptor serves all containers; read it when the loop reports it readable. The kernel marks memory.events
 and pids.events as modified, and events are derived from changes in their counters. It merges notifications within
-10 ms, so a count may grow by more than one. inotify is called through ctypes: three functions of every C library.
+10 ms, so a count may grow by more than one.
 
 The kernel log names the processes that the OOM killer killed. After the kill, only the log shows which process was the
 largest. Reading it requires root or sysctl kernel.dmesg_restrict=0. An unreadable log is not an error; the report just
@@ -18,11 +18,9 @@ Kernel: mm/oom_kill.c (`dump_oom_summary`, `__oom_kill_process`); Documentation/
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import os
 import re
-import struct
 from collections import deque
 from collections.abc import Callable
 
@@ -31,6 +29,7 @@ import msgspec
 from mesos_actor.isolation.cgroups.cgroup import Cgroup, CgroupError
 from mesos_actor.isolation.cgroups.files import counter, read_file
 from mesos_actor.isolation.launcher.cgroup_members import key_of, keys_in
+from mesos_actor.runtime.system.inotify import MODIFY, OVERFLOW, Inotify
 
 RECORD_BYTES = 8_192
 """The most bytes that one read of /dev/kmsg returns."""
@@ -108,17 +107,6 @@ class KernelLog:
             self._victims.append(Victim(pid, found["name"], rss_bytes, self._place.pop(pid, ""), adjustment))
 
 
-READ_BYTES = 65_536
-"""The size of one read of the inotify descriptor."""
-MAX_READS = 64
-"""The most reads of the inotify descriptor in one turn. The descriptor stays readable if more events are queued."""
-
-_IN_MODIFY = 0x2
-_IN_Q_OVERFLOW = 0x4000
-_HEADER = struct.Struct("iIII")
-"""struct inotify_event. Events of a watched file carry no name."""
-
-
 class OomKilled(msgspec.Struct, frozen=True):
     """An event that reports that the OOM killer has killed processes of a cgroup, because the cgroup reached memory.max
     or the host ran out of memory.
@@ -164,22 +152,20 @@ class CgroupEvents:
 
     def __init__(self) -> None:
         """Raises CgroupError when this user has too many inotify instances."""
-        self._libc = ctypes.CDLL(None, use_errno=True)
-        self._descriptor = int(self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
-        if self._descriptor < 0:
-            raise _error("inotify", "raise sysctl fs.inotify.max_user_instances")
+        try:
+            self._inotify = Inotify()
+        except OSError as error:
+            raise _error("inotify", error, "raise sysctl fs.inotify.max_user_instances") from None
         #: The watches by their inotify number, and the numbers by the container's id.
         self._watches: dict[int, _Watch] = {}
         self._numbers: dict[str, list[int]] = {}
 
     def fileno(self) -> int:
-        return self._descriptor
+        return self._inotify.fileno()
 
     def close(self) -> None:
         """Stop watching everything."""
-        if self._descriptor >= 0:
-            os.close(self._descriptor)
-        self._descriptor = -1
+        self._inotify.close()
 
     def watch(self, cgroup: Cgroup) -> None:
         """Report the cgroup's events from now on. A repeated call does nothing. Raises CgroupError."""
@@ -188,36 +174,35 @@ class CgroupEvents:
         numbers = self._numbers[cgroup.name] = []
         for file in _COUNTERS:
             path = f"{cgroup.directory}/{file}"
-            if (number := self._libc.inotify_add_watch(self._descriptor, os.fsencode(path), _IN_MODIFY)) >= 0:
-                numbers.append(number)
-                self._watches[number] = _Watch(cgroup, file)
-                self._watches[number].growth()
-            elif ctypes.get_errno() != errno.ENOENT or not cgroup.exists():  # the controller may not be enabled
-                error = _error(path, "raise sysctl fs.inotify.max_user_watches; two are used for each container")
+            try:
+                number = self._inotify.add(path, MODIFY)
+            except OSError as error:
+                if error.errno == errno.ENOENT and cgroup.exists():  # the controller may not be enabled
+                    continue
                 self.unwatch(cgroup.name)
-                raise error
+                fix = "raise sysctl fs.inotify.max_user_watches; two are used for each container"
+                raise _error(path, error, fix) from None
+            numbers.append(number)
+            self._watches[number] = _Watch(cgroup, file)
+            self._watches[number].growth()
 
     def unwatch(self, container_id: str) -> None:
         """Stop watching a container, before or after its cgroup is removed."""
         for number in self._numbers.pop(container_id, ()):
             del self._watches[number]
-            self._libc.inotify_rm_watch(self._descriptor, number)
+            self._inotify.remove(number)
 
     def read(self) -> list[OomKilled | ForkRefused]:
         """Return the events since the last call, if any. Never blocks."""
-        changed: set[int] = set()
-        with contextlib.suppress(BlockingIOError):
-            for _ in range(MAX_READS):
-                for number, mask, _, _ in _HEADER.iter_unpack(os.read(self._descriptor, READ_BYTES)):
-                    # After an overflow of the kernel's queue (fs.inotify.max_queued_events), reread all files.
-                    changed.update(self._watches if mask & _IN_Q_OVERFLOW else (number,))
+        changed = self._inotify.read()
+        if OVERFLOW in changed:
+            changed = set(self._watches)
         watches = (self._watches[number] for number in sorted(changed & self._watches.keys()))
         return [
             _COUNTERS[watch.file][1](watch.cgroup.name, count) for watch in watches if (count := watch.growth()) > 0
         ]
 
 
-def _error(path: str, fix: str) -> CgroupError:
-    number = ctypes.get_errno()
-    advice = f"; {fix}" if number in (errno.ENOSPC, errno.EMFILE) else ""
-    return CgroupError(f"{path}: cannot be watched: {os.strerror(number)}{advice}")
+def _error(path: str, error: OSError, fix: str) -> CgroupError:
+    advice = f"; {fix}" if error.errno in (errno.ENOSPC, errno.EMFILE) else ""
+    return CgroupError(f"{path}: cannot be watched: {error.strerror}{advice}")

@@ -394,6 +394,8 @@ class ContainerUsage(Message, frozen=True):
 
 MAX_OTHERS = 64
 """The most further files that one ReadFile may ask for."""
+MAX_WAIT_MS = 30_000
+"""The longest time for which an agent holds a ReadFile."""
 
 
 class ReadFile(Message, frozen=True):
@@ -420,6 +422,18 @@ class ReadFile(Message, frozen=True):
     """From the reader of a stream with `OutputLimit.is_attached`: it will not ask for anything before this offset."""
     whole_files: Annotated[tuple[SandboxPath, ...], Meta(max_length=MAX_OTHERS)] = ()
     """For an agent, in place of `path`: small files of several tasks of the job, which share `length_bytes`."""
+    wait_ms: int = 0
+    """Long polling: if the file ends at `offset_bytes`, the agent answers when it changes, when the task ends, or after
+    this time. To the sandbox port: report the file's next change with FileChanged."""
+    task_id: Id[TaskId] = TaskId("")
+    """With `wait_ms`: the task whose end counts, if the container is an executor's."""
+
+
+class FileChanged(Message, frozen=True):
+    """The sandbox port's notice to its agent that a watched file may have changed. That ends the watch."""
+
+    container_id: ContainerId
+    path: str
 
 
 class OutputConsumed(Message, frozen=True):
@@ -496,6 +510,11 @@ class FileData(Message, frozen=True):
     """The file's mode as in stat(2); 0 if that is not known."""
     other_modes: Few[int] = ()
     """For `ReadFile.whole_files`, whose contents are in `others`: the mode of each."""
+    is_watched: bool = False
+    """For `ReadFile.wait_ms`: the agent has watched the file for all that time, so the reader may ask again at once.
+    From the sandbox port: FileChanged will follow the file's next change."""
+    is_final: bool | None = None
+    """For `ReadFile.wait_ms`: whether the task had ended before the file was read. None: the answer does not say."""
 
 
 STREAMS = ("stdout", "stderr")

@@ -12,7 +12,7 @@ from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node
 from mesos_actor.protocol.known_masters import KnownMasters
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Leader, QueryResult
-from mesos_actor.protocol.messages.containers import FetchNoted, FileData, FileList, RemovalsFound
+from mesos_actor.protocol.messages.containers import FetchNoted, FileData, FileList, ReadFile, RemovalsFound
 from mesos_actor.protocol.messages.exec_sessions import (
     AttachContainer,
     ControlExec,
@@ -64,6 +64,8 @@ wide `srun`.
 """
 TICK_S = 1.0
 """The step in which a timeout is counted, so that a blocked loop, as under `logs | less`, is not blamed on the peer."""
+MAX_TICKS = 5
+"""The most steps of one timeout. A long one has longer steps, since thousands of held reads may be counting."""
 
 
 class LoopedChannel:
@@ -120,14 +122,16 @@ class LoopedChannel:
             return await self._answers.ask(to, message, operation_id, timeout_s)
 
         node = node_of(to)
-        async with nullcontext() if isinstance(message, OF_SESSIONS) else self._slot_for_link(node):
+        async with nullcontext() if isinstance(message, OF_SESSIONS) else self._slot_for_link(node, message):
             self._transport.connect(node)
             return await self._answers.ask(to, message, operation_id, timeout_s)
 
     @asynccontextmanager
-    async def _slot_for_link(self, node: Node) -> AsyncIterator[None]:
+    async def _slot_for_link(self, node: Node, message: Message) -> AsyncIterator[None]:
         """Wait until few enough hosts have open requests, and end the longest unused link if there are too many."""
-        if node not in self._busy:
+        # Held reads follow each other without a gap, so they line up again, or their hosts would keep all slots.
+        is_held = isinstance(message, ReadFile) and message.wait_ms > 0
+        if node not in self._busy or (is_held and self._free_links.locked()):
             await self._free_links.acquire()
             if node in self._busy:  # by another request that has waited
                 self._free_links.release()
@@ -176,9 +180,10 @@ class _Answers:
         try:
             if to_send is not None:
                 self._outlet.send(to, to_send)
+            tick_s = max(TICK_S, timeout_s / MAX_TICKS)
             while timeout_s > 0 and not future.done():
-                await asyncio.wait([future], timeout=min(timeout_s, TICK_S))
-                timeout_s -= TICK_S
+                await asyncio.wait([future], timeout=min(timeout_s, tick_s))
+                timeout_s -= tick_s
             if future.done():
                 return future.result()
             self._unanswered.keep(to, message, operation_id, pending, time.monotonic())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import aclosing, closing
+from contextlib import AbstractAsyncContextManager, aclosing, closing, nullcontext, suppress
 from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from mesos_actor.actors.file_cursor import FileCursor
 from mesos_actor.protocol.durations import rounded_up
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from mesos_actor.protocol.flow import MIN_PIECE_BYTES, PIECE_BYTES, SLOWEST_BYTES_PER_S, STORE_WINDOW_BYTES, Flow
-from mesos_actor.protocol.ids import Address, FrameworkId
+from mesos_actor.protocol.ids import Address, FrameworkId, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.containers import (
@@ -85,6 +85,8 @@ class SandboxClient:
         """Whether a silent or busy agent is awaited for the client's whole failover timeout."""
         self.takes_shared_logs = False
         """Whether a directly written file is read, with a notice, even if others have written to it later."""
+        self.turns: AbstractAsyncContextManager[object] = nullcontext()
+        """Entered for each read of `pieces` that is not held; a reader of many tasks shares a semaphore here."""
         self._task = task
         #: Whether the latest answer came from the masters' saved results.
         self._is_saved = False
@@ -125,7 +127,8 @@ class SandboxClient:
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
         ask = self._ask_patiently if self.is_patient else self._ask_holder
         answer = await ask(request)
-        deadline_s = time.monotonic() + crowding_s()
+        is_held = isinstance(request, ReadFile) and request.wait_ms > 0
+        deadline_s = time.monotonic() + (self.client.timeout_s if is_held else crowding_s())
         while _is_busy(answer) and time.monotonic() < deadline_s:  # our other requests may have filled the agent
             await self.client.sleep(START_POLL_S)
             answer = await ask(request)
@@ -252,11 +255,16 @@ class SandboxClient:
         flow = self.client.downloads.of(agent)
         if isinstance(request, ReadFile) and flow.heard_s > 0:  # the answer may have to wait behind others
             timeout_s = max(timeout_s, (flow.open_bytes + request.length_bytes) // SLOWEST_BYTES_PER_S)
+        if isinstance(request, ReadFile):
+            timeout_s += request.wait_ms / 1_000
         silences = 0
         while agent:
             answer = await self.client.ask(agent, request, request.operation_id, timeout_s + crowding_s())
             if answer is not None:
                 return answer
+
+            if isinstance(request, ReadFile) and request.wait_ms:  # a link that ends after a long time is no outage yet
+                return await self._ask_agent(replace(request, wait_ms=0, operation_id=new_id()))
 
             outages = self.client.outages
             await self._refresh()
@@ -268,13 +276,13 @@ class SandboxClient:
         self.client.silent_agents.add(self._task["agent_id"])
         return None
 
-    async def read(self, path: str, offset_bytes: int, length_bytes: int = PIECE_BYTES) -> FileData:
-        """Return part of a file; a negative offset counts from the end."""
+    async def read(self, path: str, offset_bytes: int, length_bytes: int = PIECE_BYTES, wait_ms: int = 0) -> FileData:
+        """Return part of a file; a negative offset counts from the end. See `ReadFile` for `wait_ms`."""
         if (whole := find_read_ahead(self.container_id, path)) is not None and offset_bytes >= 0:
             return FileData(new_id(), offset_bytes, len(whole.data), whole.data[offset_bytes:][:length_bytes])
 
         if path not in self.direct:
-            answer = await self._ask(self.read_request(path, offset_bytes, length_bytes), FileData)
+            answer = await self._ask(self._held_request(path, offset_bytes, length_bytes, wait_ms), FileData)
             self._warn(answer.warning)
             if answer.direct is None:
                 return answer
@@ -366,11 +374,18 @@ class SandboxClient:
         cursor = FileCursor(offset_bytes)
         is_last_round = not follow or self._task["state"] in TERMINAL
         first_size_bytes = 0
-        read = self._read_while_running if follow else self.read
+        is_at_end = False
         while True:
-            answer = await read(path, cursor.offset_bytes, self.flow.piece_bytes)
+            wait_ms = cursor.next_wait_ms() if is_at_end and not is_last_round else 0
+            if wait_ms:
+                answer = await self._read_while_running(path, cursor.offset_bytes, MIN_PIECE_BYTES, wait_ms)
+            else:
+                read = self._read_while_running if follow else self.read
+                async with self.turns:
+                    answer = await read(path, cursor.offset_bytes, self.flow.piece_bytes)
             first_size_bytes = first_size_bytes or answer.size_bytes
             piece = cursor.advance(answer)
+            is_at_end = piece.is_at_end
             if piece.skipped_bytes:
                 on_dropped(piece.skipped_bytes)
 
@@ -384,21 +399,34 @@ class SandboxClient:
                     return  # a file that keeps growing has no other end
             elif piece.was_truncated:
                 on_truncated()
-            elif is_last_round:
+            elif is_last_round or answer.is_final:
                 return
-            else:
-                await self._refresh()
-                is_last_round = self._task["state"] in TERMINAL
+            elif wait_ms and not answer.is_watched:
+                is_last_round = answer.is_final is None and await self._has_ended(path)
                 await self.client.sleep(0 if is_last_round else cursor.next_pause_s())
 
-    async def _read_while_running(self, path: str, offset_bytes: int, length_bytes: int) -> FileData:
+    async def _has_ended(self, path: str) -> bool:
+        """Find out whether the task has ended, after an answer that did not say so."""
+        if path in self.direct:  # the agent answers at once for such a stream
+            with suppress(MesosActorError):  # the file may be readable all the same
+                answer = await self._ask(self._held_request(path, 0, 0, wait_ms=1), FileData)
+                if answer.is_final is not None:
+                    return answer.is_final
+        await self._refresh()
+        return self._task["state"] in TERMINAL
+
+    def _held_request(self, path: str, offset_bytes: int, length_bytes: int, wait_ms: int) -> ReadFile:
+        request = self.read_request(path, offset_bytes, length_bytes)
+        return replace(request, wait_ms=wait_ms, task_id=TaskId(self.task_id)) if wait_ms else request
+
+    async def _read_while_running(self, path: str, offset_bytes: int, length_bytes: int, wait_ms: int = 0) -> FileData:
         """Like `read`, but a silent agent is awaited for the failover timeout while the leader says that the task runs.
         An agent may restart under its tasks, and the leader soon gives up a host that is really gone."""
         limit_s = self.client.failover_timeout_s
         deadline_s = time.monotonic() + limit_s
         while True:
             try:
-                return await self.read(path, offset_bytes, length_bytes)
+                return await self.read(path, offset_bytes, length_bytes, wait_ms)
             except Unavailable:
                 if self._task["state"] != TaskState.RUNNING or time.monotonic() >= deadline_s:
                     raise

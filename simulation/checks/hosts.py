@@ -11,7 +11,9 @@ from mesos_actor.protocol.messages.agents import KillTask, RunTasks, ShutdownFra
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checkpoints import ROLE as CHECKPOINTS
 from mesos_actor.protocol.messages.containers import (
+    STREAMS,
     CollectGarbage,
+    FileData,
     GarbageCollected,
     LaunchContainer,
     ReadFile,
@@ -240,6 +242,41 @@ class EveryHostIsLastOut(ClusterInvariant):
         for task in agent.tasks if agent.drain is not None else ():
             if task.is_live and not frameworks[task.framework_id].is_on_every_host:
                 self.fail_later(f"{instance.task_id} is stopped on a draining host where {task.task_id} still runs")
+
+
+class FinalOutputIsWhole(ClusterInvariant):
+    """Invariant: a file does not grow after its agent has told a reader that the task has ended, at which the reader
+    stops.
+    """
+
+    name = "final-output-is-whole"
+    looks_at = (ReadFile, FileData)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: (reader, operation) -> a held read that has no answer yet
+        self._held: dict[tuple[str, str], ReadFile] = {}
+        #: (agent's host, framework, container, path) -> the least size that was called final
+        self._sizes_bytes: dict[tuple[str, FrameworkId, ContainerId, str], int] = {}
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        source = self.sim.world.nodes.get(event.sender.rpartition("/")[0], "")
+        if isinstance(message, ReadFile) and message.wait_ms and source and source != event.host:
+            self._held[source, message.operation_id] = message
+        elif isinstance(message, FileData):
+            read = self._held.pop((event.host, message.operation_id), None)
+            if read is not None and message.is_final and not message.error and read.path in STREAMS:
+                self._sizes_bytes.setdefault(
+                    (source, read.framework_id, read.container_id, read.path), message.size_bytes
+                )
+
+    def finish(self) -> None:
+        for (host, framework_id, container_id, path), size_bytes in self._sizes_bytes.items():
+            agent = self.agent_on(host)
+            files = agent.survivors.files.get((framework_id, container_id), {}) if agent else {}
+            if len(files.get(path, b"")) > size_bytes:
+                self.fail(f"{path} of {container_id} has grown after {host} called its {size_bytes} bytes final")
 
 
 class ResultsOutliveHosts(ClusterInvariant):

@@ -27,6 +27,7 @@ from mesos_actor.protocol.messages.containers import (
     ContainersRecovered,
     ContainerStarted,
     ContainerUsage,
+    FileChanged,
     FileData,
     FileList,
     FilesSynced,
@@ -165,6 +166,8 @@ class Survivors:
         self.written_files: dict[ContainerId, int] = {}
         self.when_written: Callable[[], None] = lambda: None
         """Called when a container has written a large amount."""
+        self.when_printed: Callable[[ContainerId], None] = lambda _container_id: None
+        """Called when a container has added to a file after its start."""
         #: How long it takes to sync the files of one container.
         self.file_sync_us = 2_000
         #: The containers whose files nobody has synced.
@@ -575,6 +578,7 @@ class FakeContainerizer:
             files = self._survivors.files[message.framework_id, message.container_id]
             if (begin := len(files["stdout"]) - message.offset_bytes) >= 0:
                 files["stdout"] += message.data[begin : begin + INPUT_SPACE_BYTES]
+                self._survivors.when_printed(message.container_id)
             taken = len(files["stdout"])
             if whole := message.end and taken == message.offset_bytes + len(message.data):
                 container.ends_us = min(container.ends_us, self._true_us() + SPAWN_US)
@@ -638,9 +642,27 @@ class FakeSandbox(BasePort):
     def __init__(self, survivors: Survivors, space: Callable[[], Space] = lambda: Space(0, 0)) -> None:
         self._space = space
         self._survivors = survivors
+        #: container -> each of its watched files, and who is told of the change
+        self._watches: dict[ContainerId, dict[str, Address]] = {}
+
+    def start(self, outlet: Outlet) -> None:
+        super().start(outlet)
+        self._watches.clear()
+        self._survivors.when_printed = self._report_changes
+
+    def close(self) -> None:
+        self._watches.clear()
+
+    def _report_changes(self, container_id: ContainerId) -> None:
+        for path, agent in self._watches.pop(container_id, {}).items():
+            self._outlet.send(agent, FileChanged(container_id, path))
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if isinstance(message, ReadFile) and principal == LOCAL:
+        if isinstance(message, ReadFile) and principal == LOCAL and message.wait_ms:
+            self._watches = {name: paths for name, paths in self._watches.items() if name in self._survivors.containers}
+            self._watches.setdefault(message.container_id, {})[message.path] = sender
+            self._outlet.send(sender, msgspec.structs.replace(self._read(message), is_watched=True))
+        elif isinstance(message, ReadFile) and principal == LOCAL:
             self._outlet.send(sender, self._read(message))
         elif isinstance(message, ListFiles) and principal == LOCAL:
             self._outlet.send(sender, self._list(message))

@@ -33,6 +33,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import (
     REMOVED,
     CollectGarbage,
+    FileChanged,
     FileData,
     FileList,
     FindRemovals,
@@ -152,6 +153,31 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Files]:
     yield bench
     bench.port.close()
     bench.loop.close()
+
+
+@pytest.mark.parametrize("team", ["", "lab"])
+@pytest.mark.parametrize("path", ["stdout", "out/log"])
+def test_a_watched_file_reports_its_next_change(files: Files, tmp_path: Path, team: str, path: str) -> None:
+    file = Path(sandbox_of(tmp_path / "work", FRAMEWORK, A), path)
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_bytes(b"")
+
+    async def until_answers(count: int) -> None:
+        while len(files.answers) < count:
+            await asyncio.sleep(0.001)
+
+    async def play() -> None:
+        for done in (0, 2):
+            read = ReadFile(A, FRAMEWORK, path, 0, 0, team_name=team, wait_ms=1)
+            files.port.on_message(Address("/agent"), "", Principal("local"), read)
+            await until_answers(done + 1)
+            file.write_bytes(b"line")
+            await until_answers(done + 2)
+
+    files.loop.run_until_complete(asyncio.wait_for(play(), PATIENCE_S))
+
+    assert [answer.is_watched for answer in files.answers[::2]] == [True, True]
+    assert files.answers[1::2] == [FileChanged(A, path)] * 2
 
 
 def test_a_blocked_read_delays_only_its_team(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.actors.agent_parts.held_reads import HeldReads
 from mesos_actor.features.commands.input import REPEATABLE_BYTES, InputBuffer, InputRead
 from mesos_actor.protocol.flow import PIECE_BYTES
 from mesos_actor.protocol.messages.containers import FileData, WriteFile
@@ -17,6 +18,7 @@ from mesos_actor.simulation.world import containers as fake
 from mesos_actor.simulation.world.commands import Run
 from mesos_actor.simulation.world.containers import FakeContainerizer
 from mesos_actor.simulation.world.plan import SeededPlan
+from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Chances, cluster
 from tests.features.commands.input_source import Source, numbered
 
@@ -37,6 +39,18 @@ def test_input_arrives_whole_despite_bad_links_and_agent_restarts(seed: int) -> 
 
 
 @pytest.mark.slow
+def test_an_agent_that_calls_growing_output_final_would_be_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(HeldReads, "_has_ended", lambda *_: True)
+    source = Source(numbered(6_000_000), repeatable=False)
+    sim = cluster(agents=1)
+    sim.add_framework(lambda: source.batch)
+    sim.run(120)
+
+    with pytest.raises(InvariantViolation, match="final-output-is-whole"):
+        sim.check()
+
+
+@pytest.mark.slow
 def test_a_pipe_that_takes_a_piece_twice_would_be_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     def forgetful(port: Any, message: WriteFile) -> None:
         files = port._survivors.files[message.framework_id, message.container_id]
@@ -45,7 +59,7 @@ def test_a_pipe_that_takes_a_piece_twice_would_be_noticed(monkeypatch: pytest.Mo
 
     monkeypatch.setattr(FakeContainerizer, "_HANDLERS", FakeContainerizer._HANDLERS | {WriteFile: forgetful})
     source = Source(numbered(600_000), repeatable=False)
-    sim = cluster(agents=1, plan=SeededPlan(1, Chances(double=0.5)))
+    sim = cluster(agents=1, plan=SeededPlan(1, Chances(drop=0.1, double=0.5)))
     sim.add_framework(lambda: source.batch)
     sim.run(120)
 

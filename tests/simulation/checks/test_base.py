@@ -228,6 +228,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "restores-end-no-work",
         "pools-are-safe",
         "results-outlive-hosts",
+        "final-output-is-whole",
         "unfetched-results-stay",
         "scaling-follows-samples",
         "edits-reach-tasks",

@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 
-MAX_FOLLOWED = 100
-"""The most tasks whose logs are followed at once. Further ones wait for their turn."""
+MAX_READING = 200
+"""The most files whose earlier output is requested at once. Any number of files can wait for more."""
 MAX_REMEMBERED_FILES = 10_000
 """The most log files whose read positions are remembered, and the most that are tried again if their hosts return."""
 MAX_LINE_BYTES = 64 << 10
@@ -50,7 +50,9 @@ MAX_LINE_BYTES = 64 << 10
 fill the memory.
 """
 LOOK_AGAIN_S = 0.5
-"""The interval at which a job whose logs are followed is polled for new tasks."""
+"""The interval at which a job whose logs are followed is asked how many tasks it has."""
+MAX_QUIET_LOOKS = 10
+"""After so many such looks, the job's tasks are read although their number is as expected."""
 
 
 def _key_of(task: TaskRow) -> tuple[str, str]:
@@ -100,6 +102,7 @@ class LogReader:
         self._paths = paths
         self._on_data = on_data
         self._period = period
+        self._turns = asyncio.Semaphore(MAX_READING)
         self._has_prefixes = False
         #: Whether a prefix also names the job, because runs and reruns use the same ids for their tasks.
         self._names_jobs = False
@@ -190,19 +193,18 @@ class LogReader:
             wanted = latest_attempts(tasks)
             self._tell_of_earlier_attempts(wanted)
         seen = (set(map(_key_of, tasks)) - set(map(_key_of, wanted))) | set(map(_key_of, past))
-        turns = asyncio.Semaphore(MAX_FOLLOWED)
         readers = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
         is_last = has_ended(job)
 
         async def follow_task(task: TaskRow, tail: int | None) -> None:
             lock = readers.setdefault(_sandbox_of(task), asyncio.Lock())
-            async with lock, turns:
+            async with lock:
                 await asyncio.gather(*(self._read(task, path, tail, follow=True) for path in self._paths))
 
         following: set[asyncio.Task[None]] = set()
         while True:
             for task in self._wanted(tasks):
-                if _key_of(task) not in seen:
+                if _key_of(task) not in seen and (is_last or task["state"] != TaskState.STAGING):
                     seen.add(_key_of(task))
                     self._silent.discard(task["agent_id"])  # a host with a new task is back
                     following.add(asyncio.create_task(follow_task(task, tail)))
@@ -214,13 +216,22 @@ class LogReader:
                 if self._unread and not has_ended(job):  # the job was running when we began
                     await self._catch_up(tasks)
                 return
+            is_last = await self._await_change(following)
+            tasks = await tasks_of(client, target, 0 if is_last else None)
+            tail = None
+
+    async def _await_change(self, following: set[asyncio.Task[None]]) -> bool:
+        """Wait until the job may have other tasks than those that are followed, and return whether it has ended. The
+        followers that are done leave the set."""
+        for _ in range(MAX_QUIET_LOOKS):
             await asyncio.sleep(LOOK_AGAIN_S)
             done = {follower for follower in following if follower.done()}
             following -= done
             await asyncio.gather(*done)
-            is_last = has_ended(await find_job(client, job["framework_id"]))
-            tasks = await tasks_of(client, target, 0 if is_last else None)
-            tail = None
+            job = await find_job(self._client, self._target.job["framework_id"])
+            if has_ended(job) or done or job.get("tasks") != len(following):
+                break
+        return has_ended(job)
 
     async def _read_ended(self, period: Period, tail: int | None) -> list[TaskRow]:
         """Read and return the period's ended tasks. The target becomes the run that is left to follow."""
@@ -263,6 +274,7 @@ class LogReader:
             sandbox = SandboxClient(self._client, task)
             sandbox.takes_shared_logs = OUTPUT_LABEL not in self._target.job["labels"]  # only Slurm's jobs share one
             if follow:
+                sandbox.turns = self._turns
                 await sandbox.await_start()
             async for piece in self._unread_pieces(sandbox, task, path, tail, follow):
                 if prefix:

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
-from typing import cast
+from typing import Any, cast
 
 import pytest
 
 from mesos_actor.features.job_client.shell.finding.tasks import latest_attempts
 from mesos_actor.features.job_client.shell.outputs import logs
 from mesos_actor.features.job_client.shell.outputs.logs import LogReader
+from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.messages.containers import ReadFile
+from mesos_actor.protocol.messages.questions import Query
 from mesos_actor.protocol.rows.tasks import TaskRow
+from mesos_actor.runtime.client import Client
 from mesos_actor.simulation.world.commands import Run
 from mesos_actor.testing import SimCluster
 from tests.features.history.old_cluster import batch, team_cluster, type_command
 from tests.features.jobs.job_cluster import instruct, outcome, submit
+from tests.patience import PATIENCE_S
 
 
 @pytest.mark.slow
@@ -145,3 +151,32 @@ def test_a_period_has_the_retries_of_a_batch() -> None:
     outcome(sim, submit(sim, "batch", batch("part", "work", retries=1)))
 
     assert prefixes(sim, "logs part --since 1h") == ["part.0", "part.0.1"]
+
+
+@pytest.mark.slow
+def test_all_running_tasks_are_followed_and_the_leader_is_not_asked_about_each(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = team_cluster(runs=lambda _: Run(duration_us=None, stdout=b"word\n"), resources="cpus:20;mem:8000")
+    submit(sim, "batch", batch("wide", "work", instances=120))
+    sim.run(10)
+    waiting: set[str] = set()
+    asked: list[dict[str, str]] = []
+    ask = Client.ask
+
+    async def hold(client: Client, to: Any, message: Any, *more: Any) -> Any:
+        if isinstance(message, Query):
+            asked.append(message.match)
+        if isinstance(message, ReadFile) and message.wait_ms:
+            waiting.add(message.task_id)
+            await asyncio.Event().wait()
+        return await ask(client, to, message, *more)
+
+    async def until_all_wait() -> None:
+        while len(waiting) < 120:
+            await asyncio.sleep(0)
+        raise NotFound("the test has seen enough")
+
+    monkeypatch.setattr(Client, "ask", hold)
+    monkeypatch.setattr(LogReader, "_await_change", lambda *_: asyncio.wait_for(until_all_wait(), PATIENCE_S))
+
+    assert type_command(sim, "logs --follow --stdout wide").text.count("] word\n") == 120
+    assert not any(match.get("task_id", "").startswith("wide.") for match in asked)

@@ -13,7 +13,7 @@ from typing import Annotated
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
-from mesos_actor.apps.cli.events import Since, Until, period_us
+from mesos_actor.apps.cli.events import Since, Until
 from mesos_actor.apps.cli.history import read_history
 from mesos_actor.apps.cli.operators.quota import quota_of_row
 from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, number_option
@@ -35,6 +35,7 @@ from mesos_actor.protocol.messages.quotas import DEFAULT_PARTITION, Quota, TimeL
 from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.protocol.validation.quotas import lineage
 from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.moments import period_us
 from mesos_actor.runtime.progress import activity
 from mesos_actor.simulation.what_if.history import HistoryReader
 from mesos_actor.simulation.what_if.logs import read_log

@@ -7,12 +7,14 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
 from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Literal, TypeVar, Unpack, cast
 
 from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
 from mesos_actor.features.job_client.shell.finding.names import find_job, find_numbered_job, resolve
+from mesos_actor.features.job_client.shell.finding.periods import in_all_runs
 from mesos_actor.features.job_client.shell.finding.report import read_report
 from mesos_actor.features.job_client.shell.finding.tasks import JobTarget
 from mesos_actor.features.job_client.shell.outputs.logs import LogReader
@@ -42,6 +44,7 @@ from mesos_actor.protocol.rows.jobs import Applied, JobRow
 from mesos_actor.runtime.chosen_cluster import chosen_by
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.moments import period_us
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 
@@ -334,6 +337,8 @@ class Job:
         stream: Literal["stdout", "stderr"] = "stdout",
         failed: bool = False,
         tail: int | None = None,
+        since: str | datetime = "",
+        until: str | datetime = "",
     ) -> str:
         """Return what the newest attempt of each instance has written, as `mesos-actor logs` prints it.
 
@@ -344,15 +349,23 @@ class Job:
             stream: Which of the two streams to read.
             failed: Read the attempts that have failed instead, including those that were retried.
             tail: Only so many lines from the end of each log.
+            since: Read all tasks that have run since this time instead, each one whole: also replaced instances,
+                retries, and all runs of a cron job. A text is as for `--since`, such as `"2h"` or `"03:05"`.
+            until: Likewise, all tasks that have run up to this time.
 
         Raises:
+            InvalidInput: `since` or `until` is not a time.
             MesosActorError: No task has started, or the only log cannot be read.
         """
         pieces: list[bytes] = []
+        times = [moment.isoformat() if isinstance(moment, datetime) else moment for moment in (since, until)]
+        period = period_us(times[0], times[1], datetime.now()) if since or until else None
 
         async def read(client: Client) -> None:
             target = await self._find_target(client, instance)
-            reader = LogReader(client, target, [stream], lambda _path, data: pieces.append(data), failed)
+            if period is not None:
+                target = await in_all_runs(client, target, self.id)
+            reader = LogReader(client, target, [stream], lambda _path, data: pieces.append(data), failed, period)
             await reader.read_once(tail)
 
         self._cluster.call(read)

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.disk import DiskSpace
 from mesos_actor.protocol.messages.raft import Appended
 from mesos_actor.protocol.messages.registry import NEW_WORK
 from mesos_actor.raft.replica import Replica

@@ -22,7 +22,8 @@ from mesos_actor.protocol.errors import DiskFull, MasterRemoved, StorageError
 from mesos_actor.protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, local, node_of
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import WhoLeads
-from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.disk import DiskSpace
 from mesos_actor.protocol.messages.raft import (
     Appended,
     AppendEntries,

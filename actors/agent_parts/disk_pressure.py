@@ -22,18 +22,8 @@ from mesos_actor.actors.composition import on_event
 from mesos_actor.actors.conditions import Conditions
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, local
-from mesos_actor.protocol.messages.containers import (
-    ContainerExited,
-    ContainerFailed,
-    DiskSpace,
-    KillContainer,
-    LookAtDisk,
-    MakeRoom,
-    MeasureSandboxes,
-    RoomMade,
-    SandboxSize,
-    SandboxSizes,
-)
+from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, KillContainer, MakeRoom, RoomMade
+from mesos_actor.protocol.messages.disk import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
 from mesos_actor.protocol.senders import Sender
 
 DISK = local("disk")

@@ -22,14 +22,8 @@ from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
-    DiskSpace,
-    LookAtDisk,
-    MeasureSandboxes,
-    ReportCondition,
-    SandboxSize,
-    SandboxSizes,
-)
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.disk import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.storage.reserve import Reserve, is_full, remedy

@@ -44,6 +44,7 @@ def __getattr__(name: str) -> Any:
         checkpoints,
         clients,
         containers,
+        disk,
         ended_jobs,
         events,
         exec_sessions,
@@ -71,7 +72,7 @@ def __getattr__(name: str) -> Any:
     modules = (
         *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
         *(events, operations, watching, history, ended_jobs, jobs, lane, records),
-        *(http, page, exec_sessions, reload, health, checkpoints, results),
+        *(http, page, exec_sessions, reload, health, checkpoints, results, disk),
         *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
     )
     root = Message if name == "MESSAGES" else Record

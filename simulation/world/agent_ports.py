@@ -16,17 +16,8 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, Principal, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.checkpoints import ROLE, DirectoriesMerged, LinkFolders, MergeDirectories
-from mesos_actor.protocol.messages.containers import (
-    LISTENERS,
-    DiskSpace,
-    LookAtDisk,
-    MeasureSandboxes,
-    RenderTemplates,
-    SandboxSize,
-    SandboxSizes,
-    StartCheck,
-    TemplatesRendered,
-)
+from mesos_actor.protocol.messages.containers import LISTENERS, RenderTemplates, StartCheck, TemplatesRendered
+from mesos_actor.protocol.messages.disk import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
 from mesos_actor.protocol.messages.exec_sessions import (
     CloseExec,
     ControlExec,

@@ -35,12 +35,12 @@ from mesos_actor.protocol.messages.agents import (
 from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.messages.containers import (
     ContainerStarted,
-    DiskSpace,
     FilesSynced,
     LaunchContainer,
     SyncFiles,
     SyncOutput,
 )
+from mesos_actor.protocol.messages.disk import DiskSpace
 from mesos_actor.protocol.messages.executors import (
     ExecutorUpdate,
     RegisterExecutor,

@@ -12,7 +12,7 @@ from mesos_actor.actors.framework import executor_task
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import DiskSpace
+from mesos_actor.protocol.messages.disk import DiskSpace
 from mesos_actor.testing import Host, SimCluster, SimFramework, cluster
 from tests.simulation.workloads import ONE_CPU, Jobs, One, Worker, worker
 from tests.strategies import messages

@@ -9,7 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from mesos_actor.protocol.ids import AgentId
-from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.disk import DiskSpace
 from mesos_actor.protocol.messages.registry import AdmitFramework, MarkUnreachable
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.disk_status import STEP_DOWN_US, DiskStatus

@@ -84,6 +84,7 @@ JOINS = {
     "checkpoint_links.find_link": "the text of such a note",
     "disk/deletions.write_list": "a fixed name in an open directory; `remove_all` follows no link",
     "disk/merging._merge_entry": "a name that an open directory lists; `remove_all` follows no link",
+    "output/changes.watch": "the number of a descriptor that inside.py has opened",
     "curve_files._path_of": "the names of a sandbox, which the agent has made, in a directory that no task can write",
     "curve_files.remove_old": "likewise",
     "disk/inputs._note_of": "likewise",

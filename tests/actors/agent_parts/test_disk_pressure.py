@@ -10,18 +10,8 @@ from mesos_actor.actors.agent_parts.disk_pressure import MAX_RELAUNCHES, MEASURE
 from mesos_actor.protocol.ids import AgentId, ContainerId
 from mesos_actor.protocol.messages.agents import Pong
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
-    ContainerExited,
-    ContainerFailed,
-    DiskSpace,
-    KillContainer,
-    LookAtDisk,
-    MakeRoom,
-    MeasureSandboxes,
-    RoomMade,
-    SandboxSize,
-    SandboxSizes,
-)
+from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, KillContainer, MakeRoom, RoomMade
+from mesos_actor.protocol.messages.disk import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
 from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.retention import decide_what_goes
 from tests.actors.agent_bench import FULL, M1, Bench, acknowledge_all, bench, command, launch, only, updates

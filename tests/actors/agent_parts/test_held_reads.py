@@ -9,10 +9,12 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.agent_parts import held_reads
 from mesos_actor.actors.agent_parts.held_reads import HeldReads
+from mesos_actor.apps.cli.submission.foreground import Foreground
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.messages.containers import ReadFile
 from mesos_actor.simulation.world.commands import Run
 from mesos_actor.simulation.world.containers import FakeSandbox
-from tests.apps.cli.test_run import Bench
+from mesos_actor.testing import SimCluster, cluster
 from tests.features.history.old_cluster import batch, team_cluster, type_command
 from tests.features.jobs.job_cluster import submit
 
@@ -34,41 +36,43 @@ def reads(monkeypatch: pytest.MonkeyPatch) -> list[ReadFile]:
     return seen
 
 
-def silent_run() -> Bench:
-    bench = Bench(lambda _: Run(duration_us=1_000_000_000))
-    bench.until_running()
-    bench.sim.run(100)
-    return bench
+def silent_run() -> SimCluster:
+    """Return a cluster on which `run` has followed a silent task for a while."""
+    sim = cluster(agents=1, runs=lambda _: Run(duration_us=1_000_000_000))
+    run = Foreground(batch_spec({"name": "b", "task": [{"name": "t", "command": ["x"]}]}), 60)
+    sim.add_framework(lambda: run)
+    sim.run(100)
+    return sim
 
 
-def print_line(bench: Bench) -> None:
-    survivors = bench.sim.agents[0].survivors
+def print_line(sim: SimCluster) -> None:
+    survivors = sim.agents[0].survivors
     ((_, container_id), files), *_ = survivors.files.items()
     files["stdout"] += b"line\n"
     survivors.when_printed(container_id)
 
 
 def test_a_silent_task_is_hardly_read_and_its_line_comes_at_once(reads: list[ReadFile], capfd: Capture) -> None:
-    bench = silent_run()
+    sim = silent_run()
     reads.clear()
-    bench.sim.run(300)
+    sim.run(300)
     assert len(reads) <= 2 * 2 * 10  # each stream, as a wait of 30 s begins and as it ends
 
-    print_line(bench)
-    bench.sim.run(0.05)
+    print_line(sim)
+    sim.run(0.05)
     assert capfd.readouterr().out == "line\n"
 
-    assert bench.status() == 0
-    assert not bench.sim.agents[0].actor.held_reads._held
+    sim.until(lambda: sim.frameworks[0].ended, 900)
+    assert not sim.agents[0].actor.held_reads._held
 
 
 def test_a_task_that_prints_all_the_time_is_not_read_for_each_line(reads: list[ReadFile], capfd: Capture) -> None:
-    bench = silent_run()
+    sim = silent_run()
     reads.clear()
     for _ in range(200):
-        print_line(bench)
-        bench.sim.run(0.005)
-    bench.sim.run(0.05)
+        print_line(sim)
+        sim.run(0.005)
+    sim.run(0.05)
 
     assert capfd.readouterr().out == "line\n" * 200
     assert len([read for read in reads if read.wait_ms]) < 150  # answered at once, each line would take two
@@ -90,13 +94,13 @@ def test_a_read_that_cannot_be_held_is_repeated_at_a_moderate_rate(
             on_message(port, sender, cause, principal, plain)
 
         monkeypatch.setattr(FakeSandbox, "on_message", unwatched)
-    bench = silent_run()
+    sim = silent_run()
     if obstacle == "a restart":
-        bench.sim.agents[0].crash()
-        bench.sim.agents[0].start()
+        sim.agents[0].crash()
+        sim.agents[0].start()
 
-    print_line(bench)
-    bench.sim.run(3)
+    print_line(sim)
+    sim.run(3)
 
     assert capfd.readouterr().out == "line\n"
     assert len(reads) < 2 * 120

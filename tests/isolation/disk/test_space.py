@@ -12,13 +12,8 @@ from mesos_actor.isolation.disk.fullness import FULL_LOOK_S, Space
 from mesos_actor.isolation.disk.space import RESERVE_AGAIN_S, DiskSpacePort, space_of
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, local
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import (
-    DiskSpace,
-    LookAtDisk,
-    MeasureSandboxes,
-    ReportCondition,
-    SandboxSizes,
-)
+from mesos_actor.protocol.messages.containers import ReportCondition
+from mesos_actor.protocol.messages.disk import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSizes
 from mesos_actor.runtime.storage.reserve import PIECES, Reserve
 from tests.isolation.disk.pretended_schedule import PretendedSchedule
 

@@ -117,7 +117,7 @@ def test_each_address_comes_first_in_turn(monkeypatch: pytest.MonkeyPatch) -> No
     assert len({str(ask(ZONE, query).answer[0][0]) for _ in range(99)}) == 99
 
 
-@pytest.mark.parametrize(("payload", "is_cut"), [(1_232, True), (3_500, False), (8_192, False)])
+@pytest.mark.parametrize(("payload", "is_cut"), [(1_232, True), (4_096, False), (8_192, False)])
 def test_services_are_cut_between_records_and_lose_their_addresses_first(payload: int, is_cut: bool) -> None:
     query = dns.message.make_query("_big._tcp.mesos", "SRV", payload=payload)
     response = ask(ZONE, query)

@@ -1,6 +1,6 @@
-"""Holds a task's launch until its init steps have finished, the services that it names are known, and its templates are
-rendered; checkpoints.py may hold it further. Then keeps the files of its templates up to date, and reports when
-the task must be replaced.
+"""Holds a task's launch until its init steps have finished, no stopping task writes to a volume that it borrows, the
+services that it names are known, and its templates are rendered; checkpoints.py may hold it further. Then keeps the
+files of its templates up to date, and reports when the task must be replaced.
 
 A held launch is only in memory: a restarted agent drops the task like any other that has not started. The task is
 persisted again with its variables replaced, and with the digests and endpoints that it was given. So exec sessions and
@@ -38,10 +38,11 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.exec_sessions import ExecResult
 from mesos_actor.protocol.messages.scheduler import EditTaskTemplates, TemplatesEdited
-from mesos_actor.protocol.messages.values import Command, Task, Uri
+from mesos_actor.protocol.messages.values import Command, Task, Uri, VolumeMount
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.protocol.validation.mounts import mounts_of
 from mesos_actor.protocol.validation.rules import command_error
 
 TEMPLATES = local("templates")
@@ -78,6 +79,7 @@ class _Entry(msgspec.Struct, eq=False):
     since_us: int
     #: The endpoints of the latest rendering.
     seen: dict[str, tuple[Endpoint, ...]] | None = None
+    awaits_volume: bool = False
     is_rendering: bool = False
     has_old_file: bool = False
     #: A place that has been listed since that file was rendered.
@@ -135,8 +137,13 @@ class Configuration:
             self._prepare(ctx, entry)
 
     def on_ended(self, ctx: Context, run: TaskRun, has_finished: bool) -> None:
-        """Forget a task. If it is an init step that has finished, go on with its group."""
+        """Forget a task, and go on with the launches that wait for its volumes. If it is an init step that has
+        finished, go on with its group."""
         self._entries.pop(run.container_id, None)
+        if _written_volumes(run):
+            for waiting in [entry for entry in self._entries.values() if entry.awaits_volume]:
+                waiting.since_us = ctx.now_us
+                self._prepare(ctx, waiting)
         if run.task.init and has_finished and (framework := self._workload.frameworks.get(run.framework_id)):
             for other in list(framework.groups.get(run.task.group, {}).values()):
                 if (entry := self._entries.get(other.container_id)) is not None and entry.after:
@@ -146,6 +153,9 @@ class Configuration:
 
     def _prepare(self, ctx: Context, entry: _Entry) -> None:
         if entry.after or entry.is_rendering or self._is_ending(entry.run):
+            return
+        entry.awaits_volume = self._has_stopping_writer(entry.run)
+        if entry.awaits_volume:
             return
         if problem := next(filter(None, (self._lack(entry, name) for name in entry.services)), None):
             if ctx.now_us - entry.since_us >= WAIT_US:
@@ -161,6 +171,16 @@ class Configuration:
             self._render(ctx, entry, entry.seen)
         else:
             self._release(ctx, entry, ())
+
+    def _has_stopping_writer(self, borrower: TaskRun) -> bool:
+        """Whether another job's task is being stopped, and may still write to a volume that this task borrows. A copy
+        or a restore after `service scale db 0` must find the files closed. The stop's grace period bounds the wait."""
+        borrowed = {(mount.role, mount.volume_id) for mount in _mounts_of(borrower) if mount.borrowed}
+        if not borrowed:
+            return False
+        others = (run for run in self._workload.runs() if run.framework_id != borrower.framework_id)
+        stopping = (run for run in others if run.executor is None and not run.stream.terminal and self._is_ending(run))
+        return any(borrowed & _written_volumes(run) for run in stopping)
 
     def _lack(self, entry: _Entry, name: str) -> str:
         known, since_us = self._lists.get((entry.run.framework_id, name), (None, 0))
@@ -463,3 +483,11 @@ def _set_rendered(ctx: Context, entry: _Entry, places: list[str]) -> None:
 
 def _change(entry: _Entry, **fields: Any) -> None:
     entry.run.task = replace(entry.run.task, command=replace(entry.command, **fields))
+
+
+def _mounts_of(run: TaskRun) -> Sequence[VolumeMount]:
+    return () if run.task.command is None else mounts_of(run.task.command, run.task.resources)
+
+
+def _written_volumes(run: TaskRun) -> set[tuple[str, str]]:
+    return {(mount.role, mount.volume_id) for mount in _mounts_of(run) if not mount.read_only}

@@ -9,6 +9,7 @@ import pytest
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.operations import MoveVolume
+from tests.features.jobs.job_cluster import instruct, rows, submit
 from tests.features.jobs.service.service_scene import VOLUME, Scene
 
 pytestmark = pytest.mark.slow
@@ -80,3 +81,21 @@ def test_an_update_to_a_mount_that_it_cannot_have_stops_nothing(mount: str, caus
 def test_mounts_that_could_never_work_are_refused(keys: dict[str, Any], error: str) -> None:
     with pytest.raises(InvalidInput, match=error):
         service_spec({"name": "worker", "command": ["true"], "mounts": MOUNTS, **keys})
+
+
+@pytest.mark.parametrize("stop", [{"verb": "scale", "instances": 0}, {"verb": "remove"}])
+def test_a_job_gets_a_volume_only_when_its_stopping_instance_has_ended(stop: dict[str, Any]) -> None:
+    scene = Scene()
+    scene.apply("db", volume=VOLUME, shutdown_delay="15s")
+    arguments = dict(stop)
+    instruct(scene.sim, scene.jobs["db"], arguments.pop("verb"), **arguments)
+    task = {"name": "copy", "command": ["sleep", "99"], "mounts": MOUNTS}
+    submit(scene.sim, "batch", {"name": "restore", "role": "shop", "task": [task]})
+
+    def states() -> list[str]:
+        return [row["state"] for row in rows(scene.sim, "tasks")]
+
+    scene.sim.run(10)
+    assert states() == ["KILLING", "STAGING"]
+    scene.sim.run(10)
+    assert [state for state in states() if state != "KILLED"] == ["RUNNING"]

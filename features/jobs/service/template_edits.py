@@ -1,4 +1,4 @@
-"""Gives a running instance its new templates, if they have `on_change = "nothing"` and nothing else differs. Pure.
+"""Gives a running instance its new templates, if their `on_change` is no restart and nothing else differs. Pure.
 
 Only the slot's `edited_task` is stored. A restarted scheduler asks again, and a host with the files answers at once.
 """

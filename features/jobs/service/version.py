@@ -30,7 +30,7 @@ ONE_PER_AGENT = parse_constraint("agent:UNIQUE")
 
 
 def _editable_texts(command: Command) -> dict[str, str]:
-    return {file.path: file.text for file in command.templates if not (file.restarts or file.signal)}
+    return {file.path: file.text for file in command.templates if not file.restarts}
 
 
 def _without_texts(command: Command) -> Command:
@@ -85,7 +85,7 @@ class Version:
         return bool(self.editable_texts()) and self._fixed_identity() == other._fixed_identity()
 
     def editable_texts(self) -> dict[str, dict[str, str]]:
-        """For each part that has templates with `on_change = "nothing"`, their texts by path."""
+        """For each part that has templates whose change restarts nothing, their texts by path."""
         commands = {MAIN: self.command} | {task.name: task.command for task in self.sidecars if not task.init}
         return {part: texts for part, command in commands.items() if command and (texts := _editable_texts(command))}
 

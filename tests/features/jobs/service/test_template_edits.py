@@ -1,4 +1,4 @@
-"""An edited template with `on_change = "nothing"` reaches the running instances."""
+"""An edited template reaches the running instances, unless its `on_change` is a restart."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_a_sidecar_gets_its_file_unless_it_has_finished(seconds: str, text: str)
     ("old", "new"),
     [
         (template("old", "restart"), template("new", "restart")),
-        (template("old", "HUP"), template("new", "HUP")),
+        (template("old", "HUP"), template("new", "USR1")),
         (template("old"), template("new") | {"mem": 200}),
         (template("old", "restart") | INIT, template("new", "restart") | INIT),
     ],

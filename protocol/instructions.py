@@ -11,6 +11,9 @@ import msgspec
 
 from mesos_actor.protocol.errors import InvalidInput
 
+HOLD_S = 2.0
+"""The longest time for which a service delays its answer to a `Show` with `unless`."""
+
 
 class JobInstruction(
     msgspec.Struct, frozen=True, tag_field="do", tag=str.lower, omit_defaults=True, forbid_unknown_fields=True
@@ -25,10 +28,11 @@ class JobInstruction(
 
 class Show(JobInstruction, frozen=True):
     """An instruction that asks for the state of a service, a cron job or a namespace. `brief` omits a service's settled
-    instances.
+    instances. With `unless`, a service delays its answer for up to HOLD_S, as long as its state has that `digest`.
     """
 
     brief: bool = False
+    unless: str = ""
 
 
 class Apply(JobInstruction, frozen=True):
@@ -60,7 +64,9 @@ class Retire(JobInstruction, frozen=True):
 
 
 class Restart(JobInstruction, frozen=True):
-    """An instruction that replaces every instance of a service."""
+    """An instruction that replaces the instances of a service that have these `tasks`, or else all."""
+
+    tasks: tuple[str, ...] = ()
 
 
 class Retry(JobInstruction, frozen=True):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 from typer import Argument, Option
 
 from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Subcommands
-from mesos_actor.apps.cli.output import Column, Row, fail, note, print_applied, print_object, print_rows
+from mesos_actor.apps.cli.output import Column, Row, fail, note, print_object, print_rows
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.finding.names import find_live_job
@@ -37,6 +37,7 @@ CRON_JOBS = (
         lambda row: next((run["outcome"] for run in reversed(row.get("runs", ())) if run["outcome"]), ""),
         prose=True,
     ),
+    Column("ROLE", lambda row: row.get("role", ""), optional=2),
 )
 """The columns of `cron list`."""
 RUNS = (
@@ -81,10 +82,11 @@ def apply(
       name = "build"
       command = ["python3", "/srv/report.py"]
     """
-    from mesos_actor.features.job_client.shell.submitting.cron_jobs import apply_cron_job
-    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+    from mesos_actor.apps.cli.submission.apply import apply_as
+    from mesos_actor.features.job_client.file_kinds import FileKind
+    from mesos_actor.features.job_client.shell.submitting.applying import Options
 
-    print_applied(apply_cron_job(cluster, JobFile(file), role))
+    apply_as(FileKind.CRON_JOB, cluster, file, Options(role))
 
 
 @listing

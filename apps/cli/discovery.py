@@ -16,6 +16,8 @@ from mesos_actor.apps.cli.options import CLUSTER, AsJson, number_option, seconds
 from mesos_actor.apps.cli.output import Column, Row, note, print_rows
 from mesos_actor.features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
 from mesos_actor.features.job_client.shell.finding.names import find_job
+from mesos_actor.features.jobs.summary import kind_of
+from mesos_actor.protocol.ids import qualified_name
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 
@@ -62,7 +64,18 @@ def endpoints(
 
 
 async def _name_or_id(client: Client, word: str) -> str:
-    return (await find_job(client, word))["framework_id"] if word.isdecimal() else word
+    """Return the name under which the leader knows what `word` means. If several roles have a service of that name, it
+    means the same one as in every other command."""
+    if word.isdecimal():
+        return (await find_job(client, word))["framework_id"]
+
+    instance, _, rest = word.partition(".")
+    name = rest if rest and (instance == "all" or instance.isdecimal()) else word
+    services = [job for job in await client.query("frameworks", {"name": name}) if kind_of(job) == "service"]
+    if len({job["roles"][0] for job in services}) < 2:
+        return word
+    job = await find_job(client, name, "service")
+    return word.removesuffix(name) + qualified_name(name, job["roles"])
 
 
 def _ttl_s(text: str) -> int:

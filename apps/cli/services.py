@@ -40,6 +40,7 @@ SERVICES = (
     Column("READY", lambda row: _ready(row), right=True),
     Column("FAILURES", lambda row: sum(instance["failures"] for instance in row["copies"]), right=True),
     Column("VERSION", "version", right=True),
+    Column("ROLE", lambda row: row.get("spec", {}).get("role", ""), optional=3),
     Column("UPDATE", lambda row: _update(row), optional=1),
     Column("INSTANCES", lambda row: [c["task_id"] for c in row.get("copies", []) if c["task_id"]], optional=2),
 )

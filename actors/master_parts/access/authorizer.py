@@ -55,7 +55,8 @@ class _Verb(msgspec.Struct):
 
 def is_read(instruction: Instruct) -> bool:
     """Whether the instruction only asks a built-in scheduler for its state."""
-    return instruction.data == instructions.SHOW
+    verb = _parsed(instruction)
+    return verb is not None and verb.do == instructions.Show.verb()
 
 
 def is_open_to_leaver(instruction: Instruct) -> bool:

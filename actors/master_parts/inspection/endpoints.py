@@ -273,7 +273,26 @@ def name_for(job: FrameworkEntry, viewer: Viewer, cluster: ClusterState, service
     for other, _ in _sources(viewer, cluster, qualified):
         if _is_registered(other) and ("*" not in job.info.roles or other.info.principal == job.info.principal):
             return qualified
-    return service
+
+    # Staging must wait for its own database, and not use that of production meanwhile.
+    others = (other for other, _ in _sources(viewer, cluster, service) if _is_registered(other))
+    return qualified if any(_are_environments(cluster, job, other) for other in others) else service
+
+
+def _are_environments(cluster: ClusterState, job: FrameworkEntry, other: FrameworkEntry) -> bool:
+    """Whether the top-level roles of these jobs are two environments of one team: both have a service of one name."""
+    ending = ending_of(job.info.roles)
+    other_ending = ending_of(other.info.roles)
+    is_shared = "*" in (*job.info.roles, *other.info.roles)
+    team_of = cluster.access.team_of
+    if is_shared or ending == other_ending or team_of(job.info.principal) != team_of(other.info.principal):
+        return False
+
+    def service_names(role_ending: str) -> set[str]:
+        ids = filter(cluster.services.__contains__, cluster.framework_index.with_ending(role_ending))
+        return {cluster.frameworks[framework_id].info.name for framework_id in ids}
+
+    return not service_names(ending).isdisjoint(service_names(other_ending))
 
 
 def _endings(name: str) -> list[str]:

@@ -128,7 +128,8 @@ class DesiredService(ServiceInstances):
             self._change_service(spec)
         else:
             # Applying the last good version again cancels the update, and needs no canaries.
-            cancels = not self.is_proven and self.former is not None and asked.number == self.former.number
+            is_former = self.former is not None and asked.number == self.former.number
+            cancels = is_former and not self.is_proven and not self._is_untried(asked)
             self._begin_rollout(
                 asked, Trial(needs_promotion=bool(spec.update.canary) and not cancels), is_proven=cancels
             )
@@ -177,16 +178,37 @@ class DesiredService(ServiceInstances):
         if self.is_proven and (works or is_seasoned or not self.members):
             return self.wanted
 
-        earlier = self.former or self._earlier_good()
+        # A version that was applied at zero instances has not run yet, but a rollback must not skip that deployment.
+        # The last good version has to stay in the history, for the case that this one fails too.
+        good = self._earlier_good()
+        if good is not None and not self.members:
+            return self.wanted if good.number > self.newest + 1 - MAX_REVISIONS else good
+
+        earlier = self.former or good
         if earlier is None and (works or self.is_proven):
             return self.wanted
         return earlier
 
-    def _earlier_good(self) -> Version | None:
+    def _earlier_good(self, than: Version | None = None) -> Version | None:
         for number, revision in sorted(self.history.items(), reverse=True):
-            if revision.outcome == GOOD and number < self.version:
+            if revision.outcome == GOOD and number < (than or self.wanted).number:
                 return Version(number, revision.spec)
         return None
+
+    def _is_untried(self, version: Version) -> bool:
+        """Whether the version has never had a whole rollout, while an earlier one has."""
+        revision = self.history.get(version.number)
+        return revision is not None and not revision.outcome and self._earlier_good(version) is not None
+
+    def _fall_back_to(self, former: Version, why: str) -> None:
+        """Undo a failed update. An untried version is on trial in its turn, and falls back to the last good one."""
+        failed = self.wanted
+        is_proven = not self._is_untried(former)
+        self._return_to(former, Trial(is_rollback=is_proven, failed_version=failed.number, failure=why), is_proven)
+        self._record_revision(failed, FAILED, why)
+        if not is_proven:
+            self.former = self._earlier_good()
+            self._persist_desired()
 
     def forget_earlier_versions(self) -> None:
         """Make the wanted version the only one that can start. Running instances are still replaced one by one."""

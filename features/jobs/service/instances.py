@@ -407,6 +407,11 @@ class ServiceInstances:
         return self.wanted.number
 
     @property
+    def stopping(self) -> int:
+        """How many replaced or surplus instances have not ended yet."""
+        return len(self.leaving) + len(self.surplus)
+
+    @property
     def finished(self) -> bool:
         return self.removing and not self.by_task and not self.leaving
 
@@ -652,7 +657,8 @@ class ServiceInstances:
         instance.failures = 0
         instance.not_before_us = 0
         if is_own_end(status) and not instance.ending:
-            instance.not_before_us = now_us + self.backoff(earlier_failures)
+            if earlier_failures:  # a first crash is mended at once
+                instance.not_before_us = now_us + self.backoff(earlier_failures - 1)
             instance.failures = earlier_failures + 1
             instance.failed_task = instance.task_id
             if _has_run(status):

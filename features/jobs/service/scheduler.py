@@ -6,7 +6,7 @@ It answers an instruction with the service's resulting state. Only `Plan` and `H
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Any
 
@@ -25,6 +25,7 @@ from mesos_actor.features.jobs.service.hosts import MatchingHosts
 from mesos_actor.features.jobs.service.image_pulls import POLL_US, PULL, ImagePulls
 from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.mounts import QUERY, ServiceMounts
+from mesos_actor.features.jobs.service.plans import history_of, plan_of
 from mesos_actor.features.jobs.service.probe_task import ProbeTask
 from mesos_actor.features.jobs.service.refusals import RefusedVersions
 from mesos_actor.features.jobs.service.returns import ReturningService
@@ -33,7 +34,7 @@ from mesos_actor.features.jobs.service.stop_permits import STOPS, StopPermits
 from mesos_actor.features.jobs.service.template_edits import EDIT, TemplateEdits
 from mesos_actor.features.jobs.service.version import Version
 from mesos_actor.features.jobs.service.volumes import ServiceVolumes
-from mesos_actor.features.jobs.specs.differences import differences
+from mesos_actor.features.jobs.service.watchers import Watchers
 from mesos_actor.features.jobs.specs.notify import notify_labels
 from mesos_actor.features.jobs.specs.services import ServiceSpec, service_spec
 from mesos_actor.features.jobs.specs.sidecars import launches
@@ -139,6 +140,7 @@ class Service(BuiltInFramework):
         self.mounts = ServiceMounts(self.state)
         self.pulls = ImagePulls(self.state)
         self.edits = TemplateEdits(self.state)
+        self.watchers = Watchers(self.state)
         #: The last task that outlasted its `kill_grace` since the service was last changed, and that grace.
         self._slow_stop = msgspec.json.decode(kept.get(_SLOW_STOP, b"null"), type=_SlowStop | None)
         self.growing = GrowingInstances(self.state)
@@ -498,17 +500,21 @@ class Service(BuiltInFramework):
             return
 
         self._advance()
-        shown = self.show(self._now_us(), brief=isinstance(request, instructions.Show) and request.brief)
-        self.answer(instruction, ok=True, data=json.dumps(shown).encode())
+        question = request if isinstance(request, instructions.Show) else instructions.Show()
+        if not (question.unless and self.watchers.hold(instruction, question.unless, self._now_us())):
+            self._answer_with_state(instruction, brief=question.brief)
         self._proceed()
+
+    def _answer_with_state(self, instruction: Instruction, *, brief: bool) -> None:
+        self.answer(instruction, ok=True, data=json.dumps(self.show(self._now_us(), brief)).encode())
 
     def _execute(self, request: instructions.AnyInstruction) -> dict[str, Any] | None:
         """Carry out an instruction. Returns the reply if it was a question. Raises InvalidInput."""
         match request:
             case instructions.Plan(spec):
-                return self._plan(self._parse_spec(spec))
+                return plan_of(self.state, self._parse_spec(spec))
             case instructions.History():
-                return {"versions": list(self._history())}
+                return {"versions": list(history_of(self.state))}
             case instructions.Show():
                 return None
             case _:
@@ -529,8 +535,8 @@ class Service(BuiltInFramework):
                 self.state.scale(instances)
             case instructions.Retire(name):
                 self.state.retire(name)
-            case instructions.Restart():
-                self.state.restart()
+            case instructions.Restart(tasks):
+                self.state.restart(tasks)
             case instructions.Retry(empty):
                 self.volumes.retry_lost(accepts_empty=empty)
                 self.state.retry()
@@ -585,38 +591,6 @@ class Service(BuiltInFramework):
             return msgspec.structs.replace(spec, requires_volumes=True)
         return spec
 
-    def _plan(self, spec: ServiceSpec) -> dict[str, Any]:
-        """What applying `spec` would do."""
-        state = self.state
-        version = state.version_of(spec)
-        staying = {instance.index for instance in state.staying(spec)}
-        occupied = [instance for instance in state.slots() if instance.task_id]
-        outdated = [
-            instance for instance in occupied if instance.index in staying and instance.version != version.number
-        ]
-        return {
-            "version": version.number,
-            "changes": differences(msgspec.to_builtins(state.spec), msgspec.to_builtins(spec)),
-            "replaces": [instance.task_id for instance in outdated if not state.can_edit(instance, version)],
-            "stops": [instance.task_id for instance in occupied if instance.index not in staying],
-            "starts": spec.instances - len(staying),
-        }
-
-    def _history(self) -> Iterator[dict[str, Any]]:
-        state = self.state
-        previous: ServiceSpec | None = None
-        for number, revision in sorted(state.history.items()):
-            changes = differences(msgspec.to_builtins(previous or revision.spec), msgspec.to_builtins(revision.spec))
-            yield {
-                "version": number,
-                "current": number == state.version,
-                "outcome": revision.outcome or ("updating" if number == state.version else "superseded"),
-                "time_us": revision.at_us,
-                "changed": [key for key, _, _ in changes if key.partition(".")[0] not in ServiceSpec.of_the_service],
-                "why": revision.why,
-            }
-            previous = revision.spec
-
     def show(self, now_us: int, brief: bool = False) -> dict[str, Any]:
         """The service's current state, as rows for display and for programs. `brief` omits the settled instances."""
         target = self.state.rollback_target()
@@ -635,7 +609,8 @@ class Service(BuiltInFramework):
             "update": self.state.progress(now_us),
             "moving": list(self.state.moving),
             "stranded": [task.task_id for task in self.state.stranded()],
-            "stopping": len(self.state.leaving) + len(self.state.surplus),
+            "stopping": self.state.stopping,
+            "digest": self.watchers.digest(now_us),
             "slow_stop": self.slow_stop_text(),
             "removing": self.state.removing,
             "refusal": self.refusal,
@@ -669,6 +644,8 @@ class Service(BuiltInFramework):
     def _proceed(self) -> None:
         """Kill unwanted tasks, request offers for missing instances, and set the timer for the next deadline."""
         self._advance()
+        for instruction in self.watchers.take_due(self._now_us()):
+            self._answer_with_state(instruction, brief=True)
         if self.state.finished:
             self.stop(outcome="removed")
             return
@@ -679,8 +656,7 @@ class Service(BuiltInFramework):
         needs_offers = self._declare_demand(now_us)
 
         self.wake_us = 0
-        wake_us = self.state.next_wake_us(now_us)
-        if wake_us:
+        for wake_us in filter(None, (self.state.next_wake_us(now_us), self.watchers.next_wake_us(now_us))):
             self._wake_by(wake_us)
         for until_us in self.refused_versions.paused(now_us).values():
             self._wake_by(until_us)

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from mesos_actor.features.jobs.ends import AttemptEnd, is_over, is_own_end, read_end
-from mesos_actor.features.jobs.service.desired import FAILED, GOOD, DesiredService
+from mesos_actor.features.jobs.service.desired import GOOD, DesiredService
 from mesos_actor.features.jobs.service.instances import (
     Kills,
     ServiceInstance,
@@ -481,11 +481,7 @@ class ServiceState(DesiredService):
     def _give_up(self) -> None:
         """Return to the last good version or, if that is not wanted or there is none, replace nothing more."""
         if self.former is not None and not self.is_proven and self.spec.update.auto_rollback:
-            failed = self.wanted
-            why = self.trial.stopped
-            rollback = Trial(is_rollback=True, failed_version=failed.number, failure=why)
-            self._return_to(self.former, rollback, is_proven=True)
-            self._record_revision(failed, FAILED, why)
+            self._fall_back_to(self.former, self.trial.stopped)
             return
 
         # The new version may have migrated the data of each slot whose old task has ended.

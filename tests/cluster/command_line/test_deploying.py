@@ -7,7 +7,8 @@ import pytest
 from mesos_actor import Jobs
 from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.runtime.connection import Connection, new_id
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.members import invite
+from tests.cluster.real_cluster import Cluster, until
 
 pytestmark = pytest.mark.slow
 SERVICE = "cpus = 0.1\nupdate.healthy_after = '0s'\n"
@@ -129,9 +130,34 @@ def test_a_rotation_replaces_the_stale_instances_and_every_change_can_be_awaited
     cluster.ok("service", "scale", "api", "2", "--wait")
     assert client.plan(keys)[0]["lines"][1:] == ["  would replace 1 instance with an old value of password: api.0.1"]
     client.apply(keys, wait=True)
-    assert running(cluster) == ["api.0.2", "api.1.2"]
+    assert running(cluster) == ["api.0.2", "api.1.1"]
 
     cluster.ok("service", "retire", "api.1", "--wait")
     assert running(cluster) == ["api.0.2"]
     cluster.ok("service", "remove", "api", "--wait")
     assert running(cluster) == []
+
+
+def test_a_name_means_the_askers_own_service_also_for_its_endpoints(cluster: Cluster) -> None:
+    cluster.ok("access", "set", "@data", "--members", "ci,dev", "--roles", "prod,staging", "--users", ":agent")
+    file = cluster.write_file("db.toml", FILES["10-db"] + "ports = 1\n")
+    people = {"prod": invite(cluster, "ci"), "staging": invite(cluster, "dev")}
+    numbers = {role: cluster.cli("apply", file, "--role", role, "--wait", env=env).out for role, env in people.items()}
+
+    for role, env in people.items():
+        for name in ("db", "0.db"):
+            assert cluster.cli("endpoints", name, env=env).out == cluster.ok("endpoints", numbers[role].strip())
+
+
+def test_an_edit_signals_the_instance_and_a_failed_update_leaves_its_command(cluster: Cluster) -> None:
+    line = "trap 'cat routes' HUP; while :; do sleep 0.05; done"
+    keys = "name = 'proxy'\ncpus = 0.1\nupdate = { healthy_after = '0.5s', max_failures = 1 }\n"
+    keys += "template = [{ path = 'routes', text = '{{ var.routes }}', on_change = 'HUP' }]\n"
+    file = cluster.write_file("proxy.toml", f'{keys}shell = "{line}"')
+    for routes in ("old", "new"):
+        cluster.ok("apply", file, "--var", f"routes={routes}", "--wait")
+    until(lambda: "new" in cluster.ok("logs", "proxy.0.1"), "the first task has read the new file")
+
+    cluster.write_file("proxy.toml", f"{keys}command = ['/no/such/program']")
+    assert "back to version 1" in cluster.cli("apply", file, "--var", "routes=new", "--wait").err
+    assert cluster.json("show", "proxy")["report"]["command"] == line

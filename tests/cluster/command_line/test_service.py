@@ -127,7 +127,7 @@ def test_a_corrected_service_runs_at_once(shared: Cluster) -> None:
     framework_id = shared.apply(spec(shared, "mended", cpus=1_000))
     until(lambda: shared.service(framework_id)["copies"][0]["failures"] == 0, "its instance waits")
     shared.ok("service", "apply", spec(shared, "mended", shell="exit 1", backoff="1h", backoff_max="1h"))
-    until(lambda: shared.service(framework_id)["copies"][0]["failures"] == 1, "it has run and failed")
+    until(lambda: shared.service(framework_id)["copies"][0]["failures"] == 2, "it has run and failed")
 
     shared.ok("service", "apply", "--wait", spec(shared, "mended"))
 

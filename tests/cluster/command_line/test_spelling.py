@@ -42,7 +42,7 @@ def test_apply_tells_a_person_what_it_did_and_a_pipe_the_number(cluster: Cluster
 def test_apply_says_that_an_unchanged_file_retries_failed_instances(cluster: Cluster) -> None:
     file = cluster.write_file("web.toml", 'name = "web"\nshell = "false"\nbackoff = "1h"\nbackoff_max = "1h"\n')
     cluster.ok("apply", file)
-    until(lambda: cluster.json("service", "list")[0]["copies"][0]["failures"], "the instance has failed")
+    until(lambda: cluster.json("service", "list")[0]["copies"][0]["failures"] == 2, "the instance waits")
 
     assert (
         cluster.in_terminal("apply", file)

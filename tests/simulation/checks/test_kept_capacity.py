@@ -179,7 +179,7 @@ def test_an_update_to_a_smaller_size_frees_the_rest_when_it_has_succeeded() -> N
 def test_an_instance_keeps_the_reservation_that_it_has_run_on() -> None:
     sim = hosts("cpus(lab):1;cpus:1")
     db = service(0, "db", role="lab", backoff="30s")
-    sim.play([db, crash(sim, db)[0], batch(25, "public", 1_000, user="bo")])
+    sim.play([db, *crash(sim, db)[:2], batch(TROUBLE_S + 7, "public", 1_000, user="bo")])
     sim.run(30)
 
     assert len(runs_of(sim, "t.")) == 1
@@ -187,13 +187,14 @@ def test_an_instance_keeps_the_reservation_that_it_has_run_on() -> None:
 
 def test_a_rented_host_stays_for_capacity_and_why_names_that_host() -> None:
     sim = hosts()
-    sim.play([workload.ApplyPool(0, POOL), service(1, "db", backoff="60s"), workload.CrashTask(50 * SECOND_US, "db")])
+    crashes = [workload.CrashTask(at_s * SECOND_US, "db") for at_s in (47, 50)]
+    sim.play([workload.ApplyPool(0, POOL), service(1, "db", backoff="60s"), *crashes])
     sim.run(100)
     job, *_ = listing.rows(sim, "why", framework_id=runs_of(sim, "db")[0].job_id)
     sim.run(15)
 
-    first, second = runs_of(sim, "db")
-    assert first.host == second.host and len(job["kept_on"]) == 1
+    first, _, third = runs_of(sim, "db")
+    assert first.host == third.host and len(job["kept_on"]) == 1
 
 
 @pytest.mark.parametrize("change", ["scale", "cancel"])

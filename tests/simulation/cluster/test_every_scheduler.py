@@ -230,7 +230,7 @@ TABLE: list[tuple[Callable[[Start], str], str, dict[Start, tuple[str, str]]]] = 
     (the_host_loses_power_for_3_s, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),
     (the_host_is_lost, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),
     (the_host_is_drained, "runs", {commands: AT_MOST_ONCE, calls: AT_MOST_ONCE}),
-    (the_task_crashes, "fails", {service: ("waits", "it is restarted for ever, after its back-off")}),
+    (the_task_crashes, "fails", {service: ("runs", "it is restarted for ever, the first time at once")}),
 ]
 
 

@@ -304,7 +304,8 @@ def sweep_is_throttled() -> SimCluster:
 def service_backs_off_beside_a_queue() -> SimCluster:
     sim = hosts("cpus:2")
     queue = batch(3, "queue", 300, "bo", instances=9)
-    sim.play([service(0, "db", backoff="8s"), queue, workload.CrashTask(10 * SECOND_US, "db")])
+    crashes = [workload.CrashTask(at_s * SECOND_US, "db") for at_s in (10, 13)]
+    sim.play([service(0, "db", backoff="8s"), queue, *crashes])
     return sim
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shlex
 import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
@@ -107,6 +108,21 @@ async def read_batch_logs(client: Client, attempts: Sequence[JobRow]) -> list[Ba
     return logs
 
 
+async def _read_service_command(client: Client, job: JobRow) -> str:
+    """Return the command of the version that a service runs; after a rollback, its newest task has another. Empty for
+    other jobs, and if the scheduler does not tell."""
+    if submitted_kind(job) != "service" or job["state"] != "active":
+        return ""
+    from mesos_actor.features.job_client.shell.job_requests import instruct
+    from mesos_actor.protocol.instructions import Show
+
+    try:
+        spec = msgspec.json.decode(await instruct(client, job["framework_id"], Show(brief=True)))["spec"]
+    except (InvalidInput, Unavailable):
+        return ""
+    return spec.get("shell") or shlex.join(spec.get("command", ()))
+
+
 async def _read_sources(client: Client, attempts: Sequence[JobRow]) -> Sources:
     job = attempts[-1]
     logs = []
@@ -121,8 +137,9 @@ async def _read_sources(client: Client, attempts: Sequence[JobRow]) -> Sources:
         recent += await client.query("tasks", {"framework_id": attempt["framework_id"]})
 
     origin = load_origin(job, logs[-1].spec if logs else None)
-    command = ""
-    if not origin.command() and kind_of(job) not in ("calls", "actors"):  # their command only starts our worker
+    command = await _read_service_command(client, job)
+    only_starts_our_worker = kind_of(job) in ("calls", "actors")
+    if not (command or origin.command() or only_starts_our_worker):
         for task in await read_history(client, "tasks", {"framework_id": job["framework_id"]}, 1):
             command = task.get("command", "")
 

@@ -106,15 +106,6 @@ class CronStep(Step):
         return jobs.instruct(self.cluster, job["framework_id"], instruction)
 
 
-def apply_cron_job(cluster: Connection, source: JobFile, role: str) -> Applied:
-    """Create or change the cron job of a file. Raises InvalidInput, Unavailable."""
-    step = CronStep(cluster, source, role)
-    survey = Survey(cluster, [step.name])
-    step.find(survey)
-    step.compare(survey, dry_run=False)
-    return next(step.change())
-
-
 def admit_rerun(cluster: Connection, run: JobRow) -> bool:
     """Return whether a rerun of `run` belongs to its cron job, which must exist and take this user's requests. Raises
     InvalidInput if the cron job allows no further run now, and Unavailable."""

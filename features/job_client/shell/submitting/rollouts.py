@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import math
 import time
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mesos_actor.features.job_client.shell import jobs
@@ -14,15 +16,20 @@ from mesos_actor.protocol import instructions
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.suggestions import command, service_word, task_words
-from mesos_actor.runtime.connection import Connection
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import activity, tell
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import JobRow
 
 LOOK_AGAIN_S = 0.5
-"""Polling interval while waiting for an update."""
+"""The polling interval for a scheduler that holds no question: one of 0.7, or one that is away or busy."""
+PAUSE_PER_INSTANCE_S = 0.001
+"""The pause before the next question, for each unsettled instance in an answer."""
 PROGRESS_S = 10.0
 """The time between two progress lines about an image pull."""
 PATIENCE_S = 3.0
@@ -176,9 +183,27 @@ def _tell_of_fetch(cluster: Connection, framework_id: str) -> None:
         tell(f"{task['task_id']} on {task['hostname']}: {task['message']}")
 
 
+async def _watch(client: Client, row: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Ask a question that the scheduler holds until the state changes. None if there is no answer, as in a failover."""
+    question = instructions.encode(instructions.Show(brief=True, unless=row["digest"]))
+    message = Instruct(new_id(), row["framework_id"], question)
+    answer = await client.ask(await client.leader(), message, message.operation_id, instructions.HOLD_S + 1)
+    return json.loads(answer.data) if isinstance(answer, OperationResult) and answer.ok else None
+
+
 def _next_state(cluster: Connection, row: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the service's state after a while."""
-    time.sleep(LOOK_AGAIN_S)
+    """Return the service's state as soon as it differs from `row`, or else after a while."""
+    pause_s = LOOK_AGAIN_S
+    if "digest" in row:
+        # A state with thousands of instances changes all the time, and is expensive to send.
+        time.sleep(min(LOOK_AGAIN_S, PAUSE_PER_INSTANCE_S * len(row["copies"])))
+        asked_s = time.monotonic()
+        state = cluster.ask(partial(_watch, row=row))
+        pause_s = max(0.0, asked_s + LOOK_AGAIN_S - time.monotonic())
+        if state is not None and (state["digest"] != row["digest"] or not pause_s):
+            return state
+
+    time.sleep(pause_s)
     return instruct_service(cluster, the_service(cluster, row["framework_id"]), instructions.Show(brief=True))
 
 

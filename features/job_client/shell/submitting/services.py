@@ -231,7 +231,7 @@ class ServiceStep(Step):
         applied = jobs.changed("service", job, before["spec"], shown["spec"])
         applied["lines"][0] += _describe_effect(before, shown)
         if restarted := self._restarted_tasks():
-            instruct_service(self.cluster, job, instructions.Restart())
+            instruct_service(self.cluster, job, instructions.Restart(tuple(restarted)))
             applied["change"] = "changed"
             applied["lines"][0] += f"; replacing {self._stale_text(restarted)}"
         return applied

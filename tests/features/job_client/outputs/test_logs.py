@@ -36,7 +36,7 @@ def test_an_instance_that_its_health_check_has_ended_has_failed(monkeypatch: pyt
     sim = team_cluster()
     service = {"name": "web", "command": ["sleep", "100000"], "cpus": 0.1, "mem": 32}
     submit(sim, "service", service | {"health_check": {"command": ["false"], "grace": 0}})
-    sim.run(45)
+    sim.run(30)
 
     (failure,) = json.loads(type_command(sim, "show --json web").text)["report"]["failures"]
     assert "Health check failed" in failure["cause"]
@@ -94,15 +94,15 @@ def test_status_names_the_task_that_has_failed_and_not_its_replacement(replaceme
     sim = team_cluster()
     service = {"name": "web", "command": ["sleep", "20"], "cpus": 0.1, "backoff": "1m", "backoff_max": "1h"}
     job = submit(sim, "service", service)
-    sim.run(260)
+    sim.run(300)
 
     corrected = service | {"command": replacement.split(), "readiness_check": {"command": ["false"]}}
     instruct(sim, job, "apply", spec=corrected)
     sim.run(30)
 
     status = type_command(sim, "status").text
-    assert "Last, web.0.3: " in status
-    assert "logs --stderr web.0.3" in status
+    assert "Last, web.0.4: " in status
+    assert "logs --stderr web.0.4" in status
 
 
 def prefixes(sim: SimCluster, line: str) -> list[str]:

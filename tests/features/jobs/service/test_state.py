@@ -22,16 +22,18 @@ def test_every_instance_gets_a_task_with_its_own_port() -> None:
     assert [task.command.env["PORT0"] for task in tasks if task.command] == ["100", "101", "102"]
 
 
-def test_an_instance_that_dies_is_started_again_after_a_growing_wait() -> None:
+def test_an_instance_that_dies_is_started_again_at_once_and_then_after_a_growing_wait() -> None:
     service = running()
 
     note(service, "web.1.1", TaskState.FAILED, 10 * S)
+    (second,) = service.place(offer(), 10 * S)
+    note(service, second.task_id, TaskState.FAILED, 10 * S)
     assert service.place(offer(), 10 * S) == []
     assert service.next_wake_us(10 * S) == 11 * S
-    (second,) = service.place(offer(), 11 * S)
-    note(service, second.task_id, TaskState.FAILED, 12 * S)
+    (third,) = service.place(offer(), 11 * S)
+    note(service, third.task_id, TaskState.FAILED, 12 * S)
 
-    assert second.task_id == "web.1.2"
+    assert third.task_id == "web.1.3"
     assert service.next_wake_us(12 * S) == 14 * S
 
 
@@ -61,7 +63,7 @@ def test_a_long_run_resets_an_instances_failure_count() -> None:
     assert service.failures(instance, 43 * S) == 0
     note(service, second.task_id, TaskState.FAILED, 43 * S)
     assert service.failures(instance, 43 * S) == 1
-    assert service.next_wake_us(43 * S) == 44 * S
+    assert len(service.place(offer(), 43 * S)) == 1
 
 
 def test_a_lost_instance_is_replaced_at_once_and_not_wanted_back() -> None:

@@ -119,11 +119,13 @@ def test_a_correction_of_what_ran_well_once_and_now_fails_runs_at_once() -> None
     clock = Clock(running(backoff=1_000, backoff_max=1_000))
     for index in range(3):
         note(clock.service, f"web.{index}.1", TaskState.FAILED, clock.now)
+    for task in clock.service.place(offer(), clock.now):
+        note(clock.service, task.task_id, TaskState.FAILED, clock.now)
     clock.service.apply(spec(**BETTER, backoff=1_000, backoff_max=1_000))
     clock.step()
     clock.step(2)
 
-    assert clock.launched == ["web.0.2", "web.1.2", "web.2.2"]
+    assert clock.launched == ["web.0.3", "web.1.3", "web.2.3"]
     assert clock.versions() == [1, 1, 1]
 
 

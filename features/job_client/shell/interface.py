@@ -7,11 +7,12 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import datetime
+from datetime import date, datetime
 from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Literal, TypeVar, Unpack, cast
 
+from mesos_actor.features.job_client.shell.backfills import await_backfill, cancel_backfill, start_backfill
 from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
 from mesos_actor.features.job_client.shell.finding.names import find_job, find_numbered_job, resolve
 from mesos_actor.features.job_client.shell.finding.periods import in_all_runs
@@ -36,10 +37,12 @@ from mesos_actor.features.jobs.report.record import JobReport
 from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, group_name, program_name
 from mesos_actor.features.jobs.specs.front_ends import BATCH
 from mesos_actor.features.jobs.specs.options import JobOptions, as_parsed, batch_of, check_options, errors_by_option
+from mesos_actor.features.jobs.summary import kind_of
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.input_limits import take_all
+from mesos_actor.protocol.rows.backfills import Backfill
 from mesos_actor.protocol.rows.jobs import Applied, JobRow
 from mesos_actor.runtime.chosen_cluster import chosen_by
 from mesos_actor.runtime.client import Client
@@ -236,7 +239,7 @@ class Jobs:
 class Job:
     """A handle to a job with all its reruns, as `Jobs` returns it. A notebook shows its report.
 
-    For a cron job, every method but `cancel` is about its latest run.
+    For a cron job, every method but `cancel` and those of backfills is about its latest run.
 
     Example:
         job = Jobs().submit("test {} != b", each=["a", "b"])
@@ -329,6 +332,68 @@ class Job:
         passed = _variable_names(pass_env)
         draft = draft_of_rerun(self._cluster, self._read_row(), _indexes_text(indexes), as_parsed(changes), passed)
         return _job_of(self._cluster, start_batch(self._cluster, draft, passed))
+
+    @_on_own_cluster
+    def backfill(
+        self,
+        at: str | date | None = None,
+        *,
+        since: str | date | None = None,
+        until: str | date | None = None,
+        max_running: int = 1,
+        again: bool = False,
+        wait: bool = False,
+        dry_run: bool = False,
+    ) -> Backfill:
+        """Run past times of a cron job's schedule, oldest first, as `mesos-actor cron backfill` does.
+
+        Times that have finished or are under way are left out. A time is a `date`, a `datetime`, or a text such as
+        `"2026-12-24"` or `"30d"`. Without an offset, it is in the cron job's zone.
+
+        Args:
+            at: One scheduled time, or a day.
+            since: The start of a period, in place of `at`.
+            until: The period's last day or time. None: now.
+            max_running: The most runs at once.
+            again: Also run the times that have finished.
+            wait: Return when the runs have ended. A failed run raises nothing, so look at `unfinished`.
+            dry_run: Only return the times.
+
+        Returns:
+            The times in ISO 8601, under the keys `added`, `active`, `finished`, and with `wait` also `unfinished`.
+
+        Raises:
+            InvalidInput: This is no cron job, or the period has no past time, or more than 1,000.
+        """
+        if wait and dry_run:
+            raise InvalidInput("a dry run starts nothing to wait for; leave out wait or dry_run")
+
+        self._check_is_cron_job()
+        times = start_backfill(
+            self._cluster,
+            self.id,
+            at=at,
+            since=since,
+            until=until,
+            max_running=max_running,
+            again=again,
+            dry_run=dry_run,
+        )
+        return await_backfill(self._cluster, self.id, times) if wait else times
+
+    @_on_own_cluster
+    def cancel_backfill(self) -> None:
+        """End the queued and the active runs of a cron job's backfills. The schedule goes on.
+
+        Raises:
+            InvalidInput: This is no cron job, or you may not stop its runs.
+        """
+        self._check_is_cron_job()
+        cancel_backfill(self._cluster, self.id)
+
+    def _check_is_cron_job(self) -> None:
+        if kind_of(self._read_row()) != "cron":
+            raise InvalidInput(f"{self.name} ({self.number}) is no cron job, so it has no times to backfill")
 
     def logs(
         self,

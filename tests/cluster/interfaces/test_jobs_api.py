@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import date
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from mesos_actor import InvalidInput, Jobs, MesosActorError
+from mesos_actor import InvalidInput, Job, Jobs, MesosActorError
 from mesos_actor.features.job_client.shell.submitting.batches import start_batch
 from mesos_actor.features.job_client.shell.submitting.reruns import draft_of_rerun
 from mesos_actor.runtime.connection import Connection
-from tests.cluster.real_cluster import LIMIT_S, Cluster
+from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 SMALL: dict[str, Any] = {"cpus": 0.1, "mem": 16}
 
@@ -80,6 +81,29 @@ def test_each_kind_of_job_is_applied_and_cancelled(jobs: Jobs, shared: Cluster) 
     for job in (service, cron_job, batch):
         job.cancel()
         assert job.report().state == "cancelled"
+
+
+def test_a_backfill_runs_each_day_until_it_has_finished(jobs: Jobs, shared: Cluster) -> None:
+    def apply(line: str) -> Job:
+        task = {"name": "t", "shell": line, **SMALL}
+        (job,) = jobs.apply({"name": "years", "schedule": "0 3 29 2 *", "time_zone": "Asia/Tokyo", "task": [task]})
+        return job
+
+    first, second = (f"{year}-02-29T03:00:00+09:00" for year in (2016, 2020))
+    job = apply(f"test $MESOS_ACTOR_SCHEDULED_TIME = {first}")
+    times = job.backfill(since=date(2016, 2, 29), until=date(2020, 2, 29), max_running=2, wait=True)
+    assert times == {"added": [first, second], "active": [], "finished": [], "unfinished": [second]}
+
+    apply("true")
+    said = shared.ok("cron", "backfill", "years", "--since", "2016-01-01", "--until", "2020-12-31", "--wait")
+    assert f"queued 1 time, {second}; 1 finished earlier" in said
+    assert job.backfill("2016-02-29", dry_run=True)["added"] == []
+
+    apply("sleep 600")
+    assert job.backfill("2016-02-29", again=True)["added"] == [first]
+    job.cancel_backfill()
+    until(lambda: shared.json("cron", "history", "years")[-1]["outcome"].startswith("cancelled"), "the run ends")
+    job.cancel()
 
 
 def test_all_live_attempts_are_reached_by_the_jobs_name(jobs: Jobs, shared: Cluster) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import signal
 import time
@@ -45,10 +46,6 @@ from mesos_actor.runtime.session import run
 if TYPE_CHECKING:
     pass
 
-SAME_SIGTERM_S = 1.0
-"""The time within which a second SIGTERM counts as the same request, and not as a wish to leave at once. One that is
-sent to all processes of a task or a service arrives twice at a worker of the resident: directly, and through its front.
-"""
 LITTLE_MEM_MIB = 32
 """The memory with which `run` tests whether memory is what keeps a task from starting."""
 
@@ -120,14 +117,13 @@ def _connect_input(batch: Foreground, own_input: TaskInput) -> None:
 
 @contextlib.contextmanager
 def _posting_interrupts(batch: Foreground) -> Iterator[None]:
-    terminated_s: float | None = None
+    # A SIGTERM for all processes arrives twice at a worker of the resident: directly, and through its front. So unlike
+    # a second Ctrl-C, a second one is no wish to leave at once. Handlers can nest, and `next` counts in one step.
+    sigterms = itertools.count()
 
     def interrupt(number: int, _frame: FrameType | None) -> None:
-        nonlocal terminated_s
-        if number == signal.SIGTERM:
-            if terminated_s is not None and time.monotonic() - terminated_s < SAME_SIGTERM_S:
-                return
-            terminated_s = time.monotonic()
+        if number == signal.SIGTERM and next(sigterms):
+            return
 
         try:
             batch.post(INTERRUPT)

@@ -51,7 +51,7 @@ from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.isolation.pipeline.records import ExecContexts
 from mesos_actor.isolation.pipeline.stubs import Stubs
 from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, STUBS, missing_locales, raised_limits
-from mesos_actor.isolation.pipeline.volumes import link_volumes, make_group_volumes, prepare_checkpoint, prepare_handed
+from mesos_actor.isolation.pipeline.volumes import check_handed, link_volumes, make_group_volumes, prepare_checkpoint
 from mesos_actor.isolation.pipeline.working_directory import (
     has_own_directory,
     remove_earlier_copy,
@@ -224,7 +224,7 @@ class Preparation:
                 raise IsolatorError("sandbox", f"checkpoint: {error}") from None
         if launch.command.handed is not None:
             try:
-                prepare_handed(launch, sandbox.path)
+                check_handed(launch, sandbox.path)
             except (InvalidInput, OSError) as error:
                 raise IsolatorError("sandbox", f"files_from: {error}") from None
         if launch.volumes and not launch.command.image:

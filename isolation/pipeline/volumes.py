@@ -74,7 +74,8 @@ def hand_over(volume: BoundVolume, sandbox: str, owner: tuple[int, int] | None) 
     try:
         if not path.is_dir():
             raise InvalidInput(f"volume: the directory {path} is missing; restore it, or destroy the volume")
-        is_guest = volume.read_only or (volume.borrowed and not _is_new(path))
+        is_shown = volume.read_only and volume.directory.role != CHECKPOINTS  # handed-on links are the task's own
+        is_guest = is_shown or (volume.borrowed and not _is_new(path))
         if owner is not None and not is_guest and not (volume.shared and has_entries(path)):
             os.chown(path, *owner)
     except OSError as error:
@@ -152,15 +153,14 @@ def handed_directory(launch: LaunchContainer, sandbox: str) -> Path:
     return directory_of(Path(sandbox).parents[2], volume.directory)
 
 
-def prepare_handed(launch: LaunchContainer, sandbox: str) -> None:
-    """Let the sandbox's user enter the handed-on folders. Raises InvalidInput, OSError."""
+def check_handed(launch: LaunchContainer, sandbox: str) -> None:
+    """Raise InvalidInput if the name of the handed-on folders is taken in the sandbox. Raises OSError too."""
     directory = handed_directory(launch, sandbox)
     place = Path(sandbox, HANDED)
     if os.path.lexists(place) and not (place.is_symlink() and place.readlink() == directory):
         raise InvalidInput(
             f"the files of earlier steps go to `{HANDED}`, and the job sends that name too; rename yours"
         )
-    os.chown(directory, *sandbox_owner(sandbox) or (-1, -1))
 
 
 def link_volumes(launch: LaunchContainer, sandbox: str) -> None:

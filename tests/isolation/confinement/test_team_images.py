@@ -37,7 +37,13 @@ from mesos_actor.protocol.messages.values import (
 )
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import FRAMEWORK, RealBench, launch
-from tests.isolation.checkpoint_launches import ADD_STEP, check_attempts_share_the_folder
+from tests.isolation.checkpoint_launches import (
+    ADD_STEP,
+    READ_STEP,
+    WRITE_STEP,
+    check_attempts_share_the_folder,
+    check_the_folder_is_handed_on,
+)
 from tests.isolation.confinement.needs import BUSYBOX, NEEDS_IMAGES
 from tests.isolation.exec_sessions.port_bench import DESCRIBE, RunningTask
 from tests.isolation.images.image_files import archive, link, member, write_layout
@@ -291,3 +297,14 @@ def test_the_command_as_process_1_logs_is_entered_and_stops(team: TeamBench, sto
 @pytest.mark.parametrize("starts_as", ["root", "app"])
 def test_each_user_of_an_image_can_go_on_in_its_checkpoint_folder(team: TeamBench, starts_as: str) -> None:
     check_attempts_share_the_folder(team, team.command(ADD_STEP, starts_as))
+
+
+@pytest.mark.parametrize("writer", ["root", "app", ""])
+@pytest.mark.parametrize("reader", ["root", "app", ""])
+def test_a_step_reads_what_one_with_another_image_has_handed_on(team: TeamBench, writer: str, reader: str) -> None:
+    def launch(name, script, starts_as):
+        command = team.command(script, starts_as)
+        command = command if starts_as else replace(command, container=None)
+        return LaunchContainer(ContainerId(name), FRAMEWORK, command, Resources.of(mem=200), private=True)
+
+    check_the_folder_is_handed_on(team, launch("writer", WRITE_STEP, writer), launch("reader", READ_STEP, reader))

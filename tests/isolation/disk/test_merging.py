@@ -10,7 +10,7 @@ import pytest
 
 from mesos_actor.isolation.checkpoint_links import CheckpointLink, write_link
 from mesos_actor.isolation.disk.deletions import LIST_NAME
-from mesos_actor.isolation.disk.merging import merge_directories
+from mesos_actor.isolation.disk.merging import link_folders, merge_directories
 from mesos_actor.isolation.sandbox import ReadError, list_directory, read_piece
 
 
@@ -51,6 +51,18 @@ def test_a_link_is_data_and_leads_the_merge_nowhere(tmp_path: Path, link_s: int,
     assert [path.name for path in outside.iterdir()] == ["marker"]
     assert (outside / "marker").stat().st_nlink == 1
     assert (tmp_path / target / "way").is_symlink() == (link_s > 1)
+
+
+def test_without_mounts_handed_on_files_lose_their_write_permission_and_links_are_not_followed(tmp_path: Path) -> None:
+    outside = folder(tmp_path / "outside", marker="theirs")
+    made = folder(tmp_path / "made/deep", rows="1")
+    (made / "link").symlink_to(outside / "marker")
+
+    link_folders(folder(tmp_path / "from"), {"a/0": made.parent}, protects_files=True)
+
+    assert (tmp_path / "from/a/0/deep/rows").samefile(made / "rows")
+    assert not (made / "rows").stat().st_mode & 0o222
+    assert (outside / "marker").stat().st_mode & 0o200
 
 
 def files_in(path: Path) -> list[str]:

@@ -16,7 +16,13 @@ from mesos_actor.isolation.sandbox import list_directory, read_files, read_piece
 from mesos_actor.protocol.messages.containers import ContainerExited, ReadFile
 from mesos_actor.protocol.messages.values import Uri
 from tests.cluster.command_line.hiding import can_hide
-from tests.isolation.checkpoint_launches import FOLDER, with_checkpoint
+from tests.isolation.checkpoint_launches import (
+    FOLDER,
+    READ_STEP,
+    WRITE_STEP,
+    check_the_folder_is_handed_on,
+    with_checkpoint,
+)
 from tests.isolation.images.image_files import archive, member
 from tests.isolation.reuse.reuse_bench import BUSYBOX, Job, control_launcher
 
@@ -98,3 +104,10 @@ def test_a_link_and_a_stored_path_into_a_checkpoint_outlast_the_attempt(job: Job
         sandbox.rename(f"{sandbox}.gone")  # as if the next attempt ran on another host
 
     assert printed == "90\n90\n"
+
+
+@pytest.mark.parametrize("files", [{}, WORKDIR], ids=["plain", "workdir"])
+def test_a_step_can_read_handed_on_files_and_cannot_change_them(job: Job, files: dict[str, object]) -> None:
+    check_the_folder_is_handed_on(
+        job, *(job.next_launch("sh", "-c", line, **files) for line in (WRITE_STEP, READ_STEP))
+    )

@@ -66,7 +66,7 @@ def test_two_environments_get_their_own_totals_through_a_failed_step_and_the_rem
     assert bare.cli("cordon", "stores", env=operator).status == 0
     backfill = ("cron", "backfill", "nightly.prod", "--since", "2026-11-02", "--until", "2026-11-04")
     assert bare.cli(*backfill, "--max-running", "2", "--wait", limit_s=3 * LIMIT_S).status == 1
-    assert "juice" in bare.ok("logs", "nightly.prod", "--failed", "--since", "1d")
+    assert "juice" in bare.cli("logs", "nightly.prod", "--failed", "--since", "1d").err
     assert request(bare, "prod") == [[day, "tea", 4_321] for day in DAYS[:2]]
 
     assert bare.cli("uncordon", "stores", env=operator).status == 0

@@ -108,6 +108,6 @@ def test_a_link_and_a_stored_path_into_a_checkpoint_outlast_the_attempt(job: Job
 
 @pytest.mark.parametrize("files", [{}, WORKDIR], ids=["plain", "workdir"])
 def test_a_step_can_read_handed_on_files_and_cannot_change_them(job: Job, files: dict[str, object]) -> None:
-    check_the_folder_is_handed_on(
-        job, *(job.next_launch("sh", "-c", line, **files) for line in (WRITE_STEP, READ_STEP))
-    )
+    writer, reader = (job.next_launch("sh", "-c", line, **files) for line in (WRITE_STEP, READ_STEP))
+
+    check_the_folder_is_handed_on(job, writer, reader)

@@ -5,7 +5,7 @@ rename this module: masters of other releases use its name in the commands that 
 import os
 import sys
 
-from mesos_actor.features.workers.shell.building import run_command
+from mesos_actor.features.workers.shell.command_wrapper import run_command
 from mesos_actor.protocol.environment import PACKAGES
 
 if __name__ == "__main__":

@@ -275,7 +275,7 @@ class AgentAssembly:
             ),
             find_shortcut=partial(plan_shortcut, hostname=settings.hostname),
             find_address=ClusterAddress(self._cluster_hosts).get,
-            rank_wrapper=(sys.executable, "-E", "-P", with_pmi.__file__),
+            rank_wrapper=(sys.executable, "-E", "-P", "-S", with_pmi.__file__),
         )
         names = self._containerizer_names(isolation)
         try:

@@ -30,6 +30,7 @@ from typing import Any, NoReturn
 from mesos_actor.isolation.confinement import privileges
 from mesos_actor.isolation.confinement.terminal import take_control
 from mesos_actor.isolation.launcher.cgroup_members import write_file
+from mesos_actor.isolation.launcher.execute import execute
 from mesos_actor.isolation.launcher.process_tree import (
     children_of,
     descendants_of,
@@ -46,7 +47,6 @@ from mesos_actor.isolation.launcher.spawn import (
     bind_to_processors,
     drop_oom_protection,
     enter_cgroup,
-    execute,
     resolve,
 )
 from mesos_actor.isolation.spawn_errors import SpawnError, error_text, step

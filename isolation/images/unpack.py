@@ -37,7 +37,14 @@ from mesos_actor.isolation.images.tar import (
     TarReader,
 )
 from mesos_actor.isolation.inside import closed_after
-from mesos_actor.isolation.pipeline.helper_process import FetchError, TooLarge, answer, request_of, run_in_helper
+from mesos_actor.isolation.pipeline.helper_process import (
+    FetchError,
+    TooLarge,
+    answer,
+    request_of,
+    run_in_helper,
+    zygote_with,
+)
 
 WHITEOUT = ".wh."
 """The prefix of a name that deletes a file of the lower layers."""
@@ -381,6 +388,7 @@ class LayerUnpacker:
 MAX_MEMORY_BYTES = 1 << 30
 """Data memory limit of the helper. A zstd frame may need 128 MiB, and all directories of a layer are kept in memory."""
 _PROGRAM = "from mesos_actor.isolation.images.unpack import main; main()"
+_ZYGOTE = zygote_with("mesos_actor.isolation.images.unpack")
 
 
 class LayerRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -410,13 +418,13 @@ def unpack_here(blob: ByteSource, request: LayerRequest) -> Unpacked:
 def unpack_in_helper(blob: ByteSource, request: LayerRequest) -> Unpacked:
     """Unpack and verify the layer in a helper process. It keeps our privileges, because files have many owners."""
     from mesos_actor.isolation.pipeline.fetch_context import (
-        current_context,  # the helper, which starts for each layer, does without it
+        current_context,  # the helper does without it
     )
 
+    cancelled = current_context().cancelled
     try:
-        return msgspec.convert(
-            run_in_helper(_PROGRAM, request, blob, request.path, current_context().cancelled, is_file=False), Unpacked
-        )
+        reply = run_in_helper(_PROGRAM, request, blob, request.path, cancelled, is_file=False, zygote=_ZYGOTE)
+        return msgspec.convert(reply, Unpacked)
     except TooLarge as error:
         raise ImageTooLarge(str(error)) from None
     except FetchError as error:

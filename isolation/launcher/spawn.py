@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection
 from typing import Any, NoReturn, TypeVar
 
 from mesos_actor.isolation.launcher.cgroup_members import write_file
+from mesos_actor.isolation.launcher.execute import execute, is_for_the_shell
 from mesos_actor.isolation.launcher.lease import LEASE
 from mesos_actor.isolation.launcher.limits import amount, get_limit, set_limit
 from mesos_actor.isolation.launcher.program import Program, Shortcut, limit_number
@@ -116,7 +117,7 @@ def start_like_execvp(begin: Callable[[str, list[str]], _Result], file: str, arg
     try:
         return begin(file, argv)
     except OSError as error:
-        if error.errno != errno.ENOEXEC or not _is_for_the_shell(file):
+        if error.errno != errno.ENOEXEC or not is_for_the_shell(file):
             raise
     return begin("/bin/sh", ["/bin/sh", file, *argv[1:]])
 
@@ -139,23 +140,6 @@ def _check_links(program: Program) -> None:
                 f"host ({error.strerror}); to send the target along, make the link relative with `ln -sr`, or else "
                 "have git ignore the link",
             ) from None
-
-
-def _is_for_the_shell(file: str) -> bool:
-    """Whether a file that the kernel cannot execute is a script without a shebang. Otherwise the file or its
-    interpreter is for another architecture, and a shell would report a syntax error."""
-    with open(file, "rb") as start:
-        return not start.read(4).startswith((b"\x7fELF", b"#!"))
-
-
-def execute(file: str, argv: list[str], env: dict[str, str]) -> NoReturn:
-    """Replace this process with `file`. As with execvp, /bin/sh runs a script without a shebang. Raises OSError."""
-    try:
-        os.execve(file, argv, env)
-    except OSError as error:
-        if error.errno == errno.ENOEXEC and _is_for_the_shell(file):
-            os.execve("/bin/sh", ["/bin/sh", file, *argv[1:]], env)
-        raise
 
 
 def _exec_error(error: OSError | ValueError, file: str) -> SpawnError:

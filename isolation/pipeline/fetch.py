@@ -54,6 +54,7 @@ from mesos_actor.isolation.pipeline.helper_process import (
     SourceAway,
     check_fit,
     run_in_helper,
+    zygote_with,
 )
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.fetching import READ_TIMEOUT_S, Progress
@@ -78,6 +79,7 @@ VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "ssl_cert_file", "ssl_cert
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 20
 _PROGRAM = "from mesos_actor.isolation.pipeline.download_process import main; main()"
+_ZYGOTE = zygote_with("mesos_actor.isolation.pipeline.download_process")
 
 Opened = BufferedReader | BufferedRandom
 Key = tuple[str, str, str]
@@ -234,7 +236,7 @@ def _attempt_download(request: object, file: IO[bytes], cancelled: threading.Eve
         return progress.count(os.fstat(file.fileno()).st_size)
 
     try:
-        run_in_helper(_PROGRAM, request, file, "/", cancelled, is_file=True, has_advanced=has_advanced)
+        run_in_helper(_PROGRAM, request, file, "/", cancelled, is_file=True, zygote=_ZYGOTE, has_advanced=has_advanced)
     except SourceAway:
         has_advanced()
         file.truncate(0)  # the next attempt begins again, and many launches may wait for theirs

@@ -76,7 +76,7 @@ class Zygote:
 
 class ForkedHelper:
     """A child of `parent` that runs the code `program` in `cwd`, with `order` as the variable ORDER. Its input is the
-    file `source`, or else the pipe `stdin`. Has the part of Popen's interface that `run_in_helper` needs.
+    file `source`, or else the pipe `stdin`. Its methods are named as Popen's.
     """
 
     def __init__(self, parent: Zygote, program: str, order: str, source: IO[bytes] | None, cwd: str) -> None:

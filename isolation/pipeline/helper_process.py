@@ -1,8 +1,8 @@
 """Processes untrusted data in a helper process, to protect the agent's memory and CPU time.
 
-The agent starts the helper with a JSON request and passes the data on standard input. The helper runs at low priority
-(nice) with memory and time limits, drops privileges as requested, and replies with one JSON value. It is killed when
-the agent exits.
+The helper is a fork of a zygote (forked_helper.py). It gets a JSON request, and the data on standard input. It runs at
+low priority (nice) with memory and time limits, drops privileges as requested, and replies with one JSON value. It is
+killed when the agent exits.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from typing import IO, Any, TypeAlias, cast
+from typing import IO, Any, cast
 
 import msgspec
 
@@ -29,7 +29,6 @@ from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.images.tar import ByteSource
 from mesos_actor.isolation.pipeline.forked_helper import ForkedHelper, Zygote
 from mesos_actor.protocol.space import fit_error
-from mesos_actor.runtime.own_python import own_python, with_packages
 
 MAX_SECONDS = 1_800
 """The CPU time limit of a helper process. Also the wall-clock limit, apart from the time in which a stream is still
@@ -44,7 +43,6 @@ MAX_FETCHED_BYTES = 16 << 30
 TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 """The HTTP statuses that mean a temporary error (SourceAway)."""
 _PACKAGES = ("msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
-_Process: TypeAlias = "subprocess.Popen[bytes] | ForkedHelper"
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18
 _PIPE_BYTES = 1 << 20
@@ -95,7 +93,7 @@ class SourceAway(FetchError):
 
 
 def zygote_with(module: str) -> Zygote:
-    """Return a zygote for the helpers that need `module`. That pays for a helper that each task of a sweep runs."""
+    """Return a zygote for the helpers that need `module`. It starts at the first request."""
     return Zygote(module, _PACKAGES, _MALLOC_SETTINGS)
 
 
@@ -107,31 +105,18 @@ def run_in_helper(
     cancelled: threading.Event,
     *,
     is_file: bool,
+    zygote: Zygote,
     has_advanced: Callable[[], bool] = lambda: False,
-    zygote: Zygote | None = None,
 ) -> Any:
     """Run `program`, Python code that ends by calling `answer`, with `request` in the directory `cwd`.
     `source` is its standard input: an open file, or a stream to pipe in if `is_file` is False. Blocks, and kills the
     process when `cancelled` is set. The time limit begins again whenever `has_advanced`, which is polled, says so.
-    With a `zygote`, the process is a fork of that. Returns the reply.
+    The process is a fork of `zygote`. Returns the reply.
 
     Raises FetchError, OSError if the process cannot start, and any error from reading `source`.
     """
     order = msgspec.json.encode(request).decode()
-    process: _Process
-    if zygote is None:
-        command, env = own_python("-c", with_packages(program, *_PACKAGES), env={**_MALLOC_SETTINGS, "ORDER": order})
-        process = subprocess.Popen(
-            command,
-            stdin=source if is_file else subprocess.PIPE,  # type: ignore[arg-type]
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            cwd=cwd,
-            env=env,
-        )
-    else:
-        process = ForkedHelper(zygote, program, order, cast("IO[bytes]", source) if is_file else None, cwd)
-    with process:
+    with ForkedHelper(zygote, program, order, cast("IO[bytes]", source) if is_file else None, cwd) as process:
         try:
             if not is_file:
                 _pass_on(source, process, cancelled)
@@ -154,7 +139,7 @@ def run_in_helper(
     return answer["result"]
 
 
-def _pass_on(source: ByteSource, process: _Process, cancelled: threading.Event) -> None:
+def _pass_on(source: ByteSource, process: ForkedHelper, cancelled: threading.Event) -> None:
     assert process.stdin is not None
     os.set_blocking(process.stdin.fileno(), False)
     with contextlib.suppress(PermissionError):  # above the user's limit, the pipe stays small and is only slower
@@ -180,7 +165,7 @@ def _write_all(pipe: int, data: bytes, cancelled: threading.Event) -> None:
             raise FetchError(f"it takes more than {MAX_SECONDS} s")
 
 
-def _end_of(process: _Process, cancelled: threading.Event, has_advanced: Callable[[], bool]) -> tuple[bytes, bytes]:
+def _end_of(process: ForkedHelper, cancelled: threading.Event, has_advanced: Callable[[], bool]) -> tuple[bytes, bytes]:
     began_s = time.monotonic()
     while True:
         if cancelled.is_set():

@@ -13,7 +13,7 @@ import msgspec
 from mesos_actor.isolation.launcher.output_note import files_of
 from mesos_actor.isolation.pipeline.command import owner_of
 from mesos_actor.isolation.pipeline.fetch_target import FetchTarget, relative_parts
-from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper
+from mesos_actor.isolation.pipeline.helper_process import FetchError, run_in_helper, zygote_with
 from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.isolation.pipeline.volumes import sandbox_owner
 from mesos_actor.protocol.errors import MesosActorError
@@ -33,6 +33,7 @@ MAX_WAIT_S = 30
 NOBODY = 65_534
 """The id of the user and group `nobody`, as whom a root agent renders templates."""
 _PROGRAM = "from mesos_actor.isolation.pipeline.template_process import main; main()"
+_ZYGOTE = zygote_with("mesos_actor.isolation.pipeline.template_process")
 
 
 def render_files(work_dir: Path, request: RenderTemplates) -> TemplatesRendered:
@@ -61,7 +62,8 @@ def _rendered(launch: LaunchContainer, facts: bytes) -> tuple[str, ...]:
         source.seek(0)
         timer.start()
         try:
-            texts = msgspec.convert(run_in_helper(_PROGRAM, user, source, "/", is_late, is_file=True), tuple[str, ...])
+            reply = run_in_helper(_PROGRAM, user, source, "/", is_late, is_file=True, zygote=_ZYGOTE)
+            texts = msgspec.convert(reply, tuple[str, ...])
         except FetchError as error:
             raise FetchError(f"it takes more than {MAX_WAIT_S} s") if is_late.is_set() else error from None
         finally:

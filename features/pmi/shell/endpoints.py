@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import select
 import socket
+import sys
 from collections.abc import Callable, Mapping
 
 from mesos_actor.features.pmi.world import World
@@ -89,6 +90,10 @@ class Endpoints:
             return
 
         try:
+            if sys.flags.no_site:  # a rank's wrapper starts without the installed packages
+                import site
+
+                site.main()
             from mesos_actor.features.pmi.shell.server import NodeServer
 
             server = NodeServer(self.world, self.node, env, on_abort, has_hub=has_hub)

@@ -6,6 +6,8 @@ own, and is therefore a node of its own. The last rank has the hub, because the 
 
 from __future__ import annotations
 
+__lazy_modules__ = ["contextlib"]  # each rank starts an interpreter for this module
+
 import contextlib
 import os
 import select
@@ -18,7 +20,7 @@ from typing import NoReturn
 
 from mesos_actor.features.pmi.shell.endpoints import Endpoints
 from mesos_actor.features.pmi.world import World
-from mesos_actor.isolation.launcher.spawn import execute
+from mesos_actor.isolation.launcher.execute import execute
 from mesos_actor.protocol import environment
 from mesos_actor.runtime.system.portable_calls import pidfd_open, pidfd_send_signal
 

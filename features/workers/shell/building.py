@@ -27,7 +27,6 @@ from mesos_actor.actors.executor import Executor
 from mesos_actor.features.job_client.shell.sending.mirrors import Mirror, find_mirror, hide_passwords
 from mesos_actor.features.job_client.shell.sending.requirements import (
     PYLOCK,
-    names_file,
     split_off_pypi,
     unpack_requirements,
 )
@@ -36,16 +35,11 @@ from mesos_actor.features.workers.shell.caches import (
     DESCRIPTION_FILE,
     PACKAGE,
     VERSION,
-    activate,
-    directory_of,
     hold,
-    split_description,
 )
-from mesos_actor.features.workers.shell.environments import describe_command_environment
+from mesos_actor.features.workers.shell.entering import OWN_PACKAGES, activate_with_own_packages, own_directory
 from mesos_actor.features.workers.shell.eviction import UV_CACHE, evict_environments, locked, measure_files
 from mesos_actor.features.workers.shell.power_cuts import writing_durably
-from mesos_actor.protocol.environment import SANDBOX
-from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.resources.text import size_text
@@ -68,8 +62,6 @@ UV_DEFAULTS |= {"UV_LINK_MODE": "hardlink"}  # eviction knows by the links which
 UV_DEFAULTS |= {"UV_PYTHON_DOWNLOADS": "never", "UV_PYTHON_PREFERENCE": "system"}
 EVICTION_S = 86_400
 """The least time between two cache evictions that follow the installation of a project's own packages."""
-OWN_PACKAGES = "MESOS_ACTOR_OWN_PACKAGES"
-"""The variable that tells a shared environment's Python where this task has installed the project's own packages."""
 _NO_SPACE = re.compile("No space left on device|[Qq]uota exceeded")
 
 
@@ -142,26 +134,14 @@ def build_as_executor(directory: Path, description: str, own_packages: list[str]
         sys.exit()
     os.environ.update(variables)
     builder.outcome.result()
-    return _activate_with_own_packages(directory, sandbox)
+    return activate_with_own_packages(directory, sandbox)
 
 
-def run_command(packages: list[str], argv: list[str]) -> None:
-    """Replace this process by `argv`, with an environment of `packages` activated, or exit with a message."""
-    sandbox = Path(os.environ[SANDBOX])
-    try:
-        wanted = describe_command_environment(
-            [str(sandbox / package) if names_file(package) else package for package in packages]
-        )
-        description, own_packages = split_description(wanted.description)
-        shared = wanted._replace(description=description)
-        directory = directory_of(description)
-        _prepare(directory, shared, own_packages, sandbox, lambda step: sys.stderr.write(f"{_progress(step)}\n"))
-        _activate_with_own_packages(directory, sandbox)
-        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which the command would inherit
-            signal.signal(number, signal.SIG_DFL)
-        os.execvp(argv[0], argv)
-    except (OSError, InvalidInput) as error:
-        sys.exit(f"cannot run {argv[0]} with its packages on {os.uname().nodename}: {error}")
+def prepare_for_command(directory: Path, description: str, text: str, own_packages: list[str], sandbox: Path) -> None:
+    """Build an environment from the requirements `text` unless it exists, and install the task's own packages. Raises
+    OSError."""
+    wanted = Environment(description, requirements=gzip.compress(text.encode(), mtime=0))
+    _prepare(directory, wanted, own_packages, sandbox, lambda step: sys.stderr.write(f"{_progress(step)}\n"))
 
 
 def _prepare(
@@ -178,12 +158,7 @@ def _prepare(
         else:
             sys.stderr.write(f"the project's package in {name!r} is not installed; send a workdir that contains it\n")
     if folders:
-        _install_own_packages(directory, folders, _own_directory(directory, sandbox))
-
-
-def _own_directory(directory: Path, sandbox: Path) -> Path:
-    """A sidecar shares the sandbox, and may have another environment."""
-    return sandbox / f".packages-{directory.name[:8]}"
+        _install_own_packages(directory, folders, own_directory(directory, sandbox))
 
 
 def _install_own_packages(directory: Path, folders: list[Path], target: Path) -> None:
@@ -202,14 +177,6 @@ def _install_own_packages(directory: Path, folders: list[Path], target: Path) ->
     if time.time() - last_eviction.stat().st_mtime > EVICTION_S:
         last_eviction.touch()
         evict_environments(directory.parent)
-
-
-def _activate_with_own_packages(directory: Path, sandbox: Path) -> str:
-    python = activate(directory)
-    own = _own_directory(directory, sandbox)
-    if own.exists():
-        os.environ.update({OWN_PACKAGES: str(own), "PATH": f"{own}/bin:{os.environ['PATH']}"})
-    return python
 
 
 def build(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:

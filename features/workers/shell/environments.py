@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gzip
-import hashlib
 import json
 import sys
 from collections.abc import Sequence
@@ -12,9 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from mesos_actor.features.job_client.shell.sending.requirements import OURS, Requirements, requirements_of
+from mesos_actor.features.job_client.shell.sending.requirements import Requirements, requirements_of
 from mesos_actor.features.workers.environment import REQUIREMENTS_FILE, Environment
 from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE, VERSION, fingerprint
+from mesos_actor.features.workers.shell.entering import describe_requirements
 from mesos_actor.features.workers.shell.modules import target_records
 from mesos_actor.features.workers.shell.process_settings import interpreter_variables
 from mesos_actor.protocol.errors import InvalidInput
@@ -44,38 +44,27 @@ def describe_environment(
             raise InvalidInput("packages: workers need this program's version of Python; name a path with python=")
         wanted = requirements_of(packages, Path(workdir))
         own_packages = wanted.own_packages if workdir else ()  # the program's modules travel with the calls anyway
-        return _describe_build(Requirements(wanted.text, str(python or VERSION), own_packages), is_for_workers=True)
+        wanted = Requirements(wanted.text, str(python or VERSION), own_packages)
+        description = describe_requirements(wanted, is_for_workers=True)
+        return Environment(description, requirements=pack_requirements(wanted.text))
     if python is not None:
         return Environment(json.dumps({"python": str(python)}))
     if (built := Path(sys.prefix, DESCRIPTION_FILE)).exists():  # other hosts can build this environment too
-        description = json.loads(built.read_text())
-        if description.pop("is_for_commands", False):  # which may have asked for a range of versions
-            description["python"] = VERSION
-        return Environment(json.dumps(description), requirements=built.with_name(REQUIREMENTS_FILE).read_bytes())
+        found = json.loads(built.read_text())
+        if found.pop("is_for_commands", False):  # which may have asked for a range of versions
+            found["python"] = VERSION
+        return Environment(json.dumps(found), requirements=built.with_name(REQUIREMENTS_FILE).read_bytes())
     files = {path: fingerprint(path) for path in (sys.executable, __file__)}
     records = {str(path): fingerprint(str(path)) for path in target_records()}
     return Environment(json.dumps({"python": sys.executable, "version": VERSION, "files": files, "records": records}))
 
 
-def describe_command_environment(packages: list[str]) -> Environment:
-    """Return the environment of a command on this host. Raises InvalidInput."""
-    wanted = requirements_of(packages)
-    python = wanted.python or wanted.python_range or VERSION
-    is_for_workers = python == VERSION or any(map(OURS.match, packages))
-    return _describe_build(wanted._replace(python=python), is_for_workers)
-
-
-def _describe_build(wanted: Requirements, is_for_workers: bool) -> Environment:
-    text = wanted.text.encode()
-    packed = gzip.compress(text, mtime=0)
+def pack_requirements(text: str) -> bytes:
+    """Return the `Environment.requirements` of this text. Raises InvalidInput."""
+    packed = gzip.compress(text.encode(), mtime=0)
     if len(packed) > MAX_REQUIREMENTS_BYTES:
         raise InvalidInput(f"packages: over {MAX_REQUIREMENTS_BYTES} bytes when compressed; lock fewer platforms")
-    description: dict[str, object] = {"python": wanted.python, "digest": hashlib.sha256(text).hexdigest()}
-    if not is_for_workers:
-        description["is_for_commands"] = True
-    if wanted.own_packages:
-        description["own_packages"] = wanted.own_packages
-    return Environment(json.dumps(description), requirements=packed)
+    return packed
 
 
 def with_interpreter_variables(task: TaskSpec) -> TaskSpec:

@@ -9,6 +9,9 @@ for many tasks. The project's **own packages** are in the workdir, and each task
 
 from __future__ import annotations
 
+# Each task with packages imports this, and few need more than a list of names.
+__lazy_modules__ = ["contextlib", "subprocess", "mesos_actor.features.job_client.shell.sending.mirrors"]
+
 import contextlib
 import fcntl
 import os

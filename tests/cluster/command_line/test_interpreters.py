@@ -1,0 +1,81 @@
+"""A task of a sweep starts no interpreter that loads more than the standard library and a few modules of ours."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+import threading
+from collections.abc import Iterator
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.real_cluster import Cluster
+from tests.features.workers.shell.wheels import write_wheel
+
+MOST_MODULES = 85
+"""For one interpreter, after `site`. One that imports ZeroMQ and asyncio has 300."""
+ALLOWED = {"mesos_actor", "webencodings"}
+"""Besides the standard library. The second has four small modules, and decodes a requirements file."""
+RECORDER = '#!/bin/sh\nexec {python} -X importtime "$@" 2>{records}/$$\n'
+"""Stands in for the agent's interpreter, and leaves a file with the imports of each start."""
+
+
+@pytest.fixture
+def web(tmp_path: Path) -> Iterator[str]:
+    """The address of a server with the file `data`."""
+    (tmp_path / "www").mkdir()
+    (tmp_path / "www/data").write_text("word")
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path / "www")) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def modules_of(record: Path) -> list[str]:
+    """Return what an interpreter has imported, without what the installation loads at each start."""
+    own_imports = record.read_text().rpartition("| site\n")[2]
+    return re.findall(r"(?m)^import time: +\d+ \| +\d+ \| +(\S+)$", own_imports)
+
+
+def test_the_second_task_of_each_sort_loads_few_modules(bare: Cluster, tmp_path: Path, web: str) -> None:
+    records, hooks, wheels, code = folders = [tmp_path / name for name in ("records", "hooks", "wheels", "code")]
+    for folder in folders:
+        folder.mkdir()
+    recorder = hooks / "python"
+    recorder.write_text(RECORDER.format(python=shlex.quote(sys.executable), records=shlex.quote(str(records))))
+    recorder.chmod(0o755)
+    (hooks / "sitecustomize.py").write_text(f"import sys; sys.executable = {str(recorder)!r}")
+    write_wheel(wheels)
+    (code / "requirements.txt").write_text("solver")
+    bare.start_master()
+    bare.start_agent(env={"PYTHONPATH": str(hooks)})
+
+    index = f'env = {{ PIP_NO_INDEX = "1", PIP_FIND_LINKS = "{wheels}" }}'
+    #: The keys of a sort of task, and how many interpreters it starts.
+    sorts = {
+        "": 0,
+        f'workdir = "{code}"': 0,
+        f'uris = ["{web}/data"]': 0,
+        'template = [{ path = "settings", text = "{{ 1 + 1 }}" }]': 0,
+        f'packages = ["solver"]\n{index}': 1,
+        f'packages = ["{code}/requirements.txt"]\n{index}': 1,
+        "gang = true\ninstances = 2": 2,
+    }
+    for keys, interpreters in sorts.items():
+        file = bare.write_file(
+            "sort.toml", f'name = "sort"\n[[task]]\nname = "t"\ncommand = ["true"]\ncpus = 0.1\n{keys}'
+        )
+        bare.ok("wait", bare.ok("submit", file).strip())
+        earlier = set(records.iterdir())
+        bare.ok("wait", bare.ok("submit", file).strip())
+
+        started = [modules_of(record) for record in set(records.iterdir()) - earlier]
+        assert len(started) == interpreters, keys
+        for modules in started:
+            assert {name.partition(".")[0] for name in modules} - sys.stdlib_module_names <= ALLOWED, keys
+            assert "mesos_actor" in modules, keys
+            assert len(modules) <= MOST_MODULES, keys

@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, overload
 
+import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.actors.leader_search import LeaderSearch
@@ -239,7 +240,7 @@ class Client:
         if answer.gap and answer.gap != self.gap:
             self.gap = answer.gap
             tell_unless_told(answer.gap)
-        return [json.loads(row) for row in answer.rows], answer.next
+        return list(map(msgspec.json.decode, answer.rows)), answer.next
 
     async def wait_for(self, framework_id: str, until: str, limit_s: float) -> JobRow | None:
         """Return a job's row of the query `frameworks` as soon as it is `started` or `over` (see `CONDITIONS`), or as

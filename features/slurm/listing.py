@@ -12,8 +12,8 @@ import copy
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import cached_property
-from typing import Any, NamedTuple
+from functools import cache, cached_property
+from typing import Any, NamedTuple, get_type_hints
 
 import msgspec
 
@@ -77,6 +77,7 @@ STATES = {
     "STAGE_OUT": "SO",
 }
 """All of Slurm's job states, with their short forms. Filters may name any of them."""
+_NO_SUBMISSION = chunks_of({})
 _REASONS = {
     "FAILED": "NonZeroExitCode",
     "TIMEOUT": "TimeLimit",
@@ -202,7 +203,7 @@ class ListingEntry(NamedTuple):
     @property
     def runs(self) -> list[TaskAttempt]:
         """The latest task on each node, as far as it is known."""
-        if not self.has_started:
+        if not (self.has_started and self.job.runs):
             return []
         return [self.job.runs[instance] for instance in self.instances if instance in self.job.runs]
 
@@ -271,13 +272,13 @@ class SlurmJobRow:
 
         # A log begins with the submission. The row leaves that out, so an empty one takes its place.
         log = JobLog()
-        log.replay([*chunks_of({}), *row.log])
+        log.replay([*_NO_SUBMISSION, *row.log])
         self._stored = {key.partition("/")[2]: value for key, value in log.state.items()}
 
         # What `scontrol` has changed overrides the request.
         self.request = as_described(request, self._stored)
         self.task_comments = read_task_comments(self._stored)
-        changes = json.loads(self._stored.get(CHANGES, b"{}"))
+        changes = json.loads(self._stored[CHANGES]) if CHANGES in self._stored else {}
         self.is_held = changes.get("hold", request.is_held)
         self.nice = changes.get("nice", request.nice)
         self.begin_s: int = changes.get("start_at", request.begin_s)
@@ -324,6 +325,10 @@ class SlurmJobRow:
             for dependency_reason, indexes in self._by_dependency_reason(waiting).items():
                 entries.append(ListingEntry(self, indexes, PENDING, self._pending_reason(running, dependency_reason)))
         return [part for entry in entries for part in self._by_comment(entry)] if self.task_comments else entries
+
+    def forget_entries(self) -> None:
+        """Drop the cached entries. They refer to the job, so only a full collection of garbage would free both."""
+        vars(self).pop("entries", None)
 
     def _with_reasons(self, entry: ListingEntry, running: int) -> list[ListingEntry]:
         """A task that was requeued may never have started, and then still has its dependencies."""
@@ -434,10 +439,26 @@ def is_personal(principal: str) -> bool:
     return bool(principal) and principal not in TRUSTED
 
 
+@cache
+def _request_fields() -> type[msgspec.Struct]:
+    """Return a struct with the fields of `Request`, as which msgspec checks a JSON object in one step."""
+    defaults = Request._field_defaults
+    fields = [(name, kind, defaults.get(name, msgspec.NODEFAULT)) for name, kind in get_type_hints(Request).items()]
+    return msgspec.defstruct("RequestFields", fields)
+
+
+def _decode_request(text: str) -> Request:
+    try:
+        fields = msgspec.json.decode(text, type=_request_fields())
+    except msgspec.DecodeError:  # a path that is no UTF-8 has lone surrogates, which only `json` reads
+        fields = msgspec.convert(json.loads(text), _request_fields())
+    return Request._make(msgspec.structs.astuple(fields))
+
+
 def checked_request(text: str) -> Request | None:
     """Return the request in a label or a variable; None if that is anything else."""
     try:
-        request = msgspec.convert(list(Request.decode(text)), Request)
+        request = _decode_request(text)
         count = sum(map(len, request.ranges()))
     except (msgspec.DecodeError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
         return None

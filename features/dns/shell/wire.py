@@ -10,7 +10,7 @@ import random
 import struct
 from bisect import bisect_right
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple, cast
 
 import dns.flags
 import dns.name
@@ -118,7 +118,7 @@ def parse_query(packet: bytes) -> Query | None:
 def render_sections(name: dns.name.Name, *sections: Sequence[dns.rrset.RRset]) -> list[Section]:
     """Render sets of one record each, for the responses to questions for `name`. Names are compressed by pointers to
     earlier bytes, so any beginning of the result is valid."""
-    renderer = dns.renderer.Renderer(max_size=1 << 30)
+    renderer = cast("Any", dns.renderer).Renderer(max_size=1 << 30)  # dnspython has no types for it
     renderer.add_question(name, A)
     rendered = []
     for number, records in enumerate(sections, dns.renderer.ANSWER):

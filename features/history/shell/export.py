@@ -6,8 +6,10 @@ import contextlib
 import csv
 import json
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -44,17 +46,38 @@ def _value(name: str, value: Any) -> Any:
     return json.dumps(value) if isinstance(value, list) else value
 
 
-def _csv_cell(value: Any) -> Any:
-    if isinstance(value, datetime):
-        return value.isoformat(timespec="microseconds")
+@lru_cache(maxsize=4_096)
+def _second_text(time_s: int) -> str:
+    """Most times of one task share their second, and a datetime for each would cost more than the rest of its row."""
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(time_s))
+
+
+def _csv_column(name: str, kind: type, values: list[Any]) -> list[Any]:
+    if _exported(name, kind)[1] is datetime:
+        return [
+            f"{_second_text(time_us // 1_000_000)}.{time_us % 1_000_000:06}+00:00"
+            if 0 < time_us < MAX_TIME_US
+            else None
+            for time_us in values
+        ]
+    if name in DURATIONS or list in set(map(type, values)):
+        values = [_value(name, value) for value in values]
+
     # Users choose names and messages, and a spreadsheet would run such a cell as a formula.
-    return f"'{value}" if isinstance(value, str) and value.startswith(FORMULA_STARTS) else value
+    formulas = {value for value in set(values) if isinstance(value, str) and value.startswith(FORMULA_STARTS)}
+    return [f"'{value}" if value in formulas else value for value in values] if formulas else values
 
 
 def _csv_writer(file: TextIO, columns: Columns) -> Write:
     writer = csv.writer(file)
     writer.writerow(_exported(*column)[0] for column in columns.items())
-    return lambda rows: writer.writerows([_csv_cell(_value(name, row.get(name))) for name in columns] for row in rows)
+
+    def write(rows: Sequence[Row]) -> None:
+        # Column by column, since most columns need no conversion.
+        cells = [_csv_column(name, kind, [row.get(name) for row in rows]) for name, kind in columns.items()]
+        writer.writerows(zip(*cells, strict=True))
+
+    return write
 
 
 @contextlib.contextmanager

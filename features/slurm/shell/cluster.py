@@ -9,7 +9,7 @@ import os
 import pwd
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -17,7 +17,7 @@ from mesos_actor.features.job_client.shell import job_requests
 from mesos_actor.features.jobs.summary import has_ended, instance_of
 from mesos_actor.features.slurm.allocation import REQUEST
 from mesos_actor.features.slurm.hosts import Host, hosts_of, hosts_to_come, kinds_of
-from mesos_actor.features.slurm.listing import QUERY, JobId, ListingEntry, SlurmJobRow, is_personal, jobs_of
+from mesos_actor.features.slurm.listing import QUERY, JobId, ListingEntry, SlurmJobRow, is_personal, jobs_of, newest_of
 from mesos_actor.features.slurm.options import BadOption
 from mesos_actor.features.slurm.request import Request
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
@@ -170,6 +170,21 @@ async def read_jobs(
 ) -> list[SlurmJobRow]:
     """Return the jobs, oldest first. `age_s` leaves out those that ended earlier; `runs` asks for ended tasks too,
     `places` for the queue, and `sandboxes` for the way to their steps. `own` leaves out the jobs of other keys."""
+    jobs = [job async for page in read_job_pages(client, ids, age_s, runs, places, sandboxes, own) for job in page]
+    return sorted(newest_of(jobs), key=lambda job: job.number)
+
+
+async def read_job_pages(
+    client: Client,
+    ids: Sequence[JobId] = (),
+    age_s: int | None = None,
+    runs: bool = False,
+    places: bool = False,
+    sandboxes: bool = False,
+    own: bool = False,
+) -> AsyncIterator[list[SlurmJobRow]]:
+    """Like `read_jobs`, but page by page and in no order. A job may be in several pages; see `newest_of`. The jobs that
+    `ids` name come as one page."""
     match = {}
     if 0 < len(ids) < MAX_QUERIED_IDS:
         match["ids"] = ",".join(str(job_id.number) for job_id in ids)
@@ -185,11 +200,24 @@ async def read_jobs(
         match["own"] = ""
 
     jobs = list(jobs_of(await client.query(QUERY, match)))
-    if age_s is None or age_s > MIN_JOB_AGE_S:
-        from mesos_actor.features.slurm.shell.ended import add_ended_jobs  # plain `squeue` never needs the history
+    if age_s is not None and age_s <= MIN_JOB_AGE_S:
+        yield await _complete(client, jobs, match)
+        return
 
-        jobs = await add_ended_jobs(client, jobs, ids, age_s, match)
-    if runs and any(job.has_dropped_log for job in jobs):
+    from mesos_actor.features.slurm.shell import ended  # plain `squeue` never needs the history
+
+    if ids:
+        yield await _complete(client, await ended.add_named_jobs(client, jobs, ids, age_s, match), match)
+        return
+
+    yield await _complete(client, jobs, match)
+    async for page in ended.read_ended_pages(client, age_s, match):
+        yield await _complete(client, page, match)
+
+
+async def _complete(client: Client, jobs: list[SlurmJobRow], match: dict[str, str]) -> list[SlurmJobRow]:
+    """Return the jobs with the logs that the registry has dropped, and warn of those that are too large."""
+    if "ended_tasks" in match and any(job.has_dropped_log for job in jobs):
         from mesos_actor.features.slurm.shell.ended import restore_dropped_logs
 
         jobs = await restore_dropped_logs(client, jobs, match)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
 from mesos_actor.features.job_client.shell.finding.lookup import (
@@ -16,30 +16,47 @@ from mesos_actor.features.job_client.shell.finding.lookup import (
 from mesos_actor.features.slurm.listing import ENDED_QUERY, JobId, SlurmJobRow, jobs_of, newest_of
 from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.ids import id_number
-from mesos_actor.runtime.client import Client
+from mesos_actor.protocol.messages.questions import Query
+from mesos_actor.runtime.client import Client, new_id, read_pages
+from mesos_actor.runtime.progress import activity
 
 
-async def add_ended_jobs(
+async def add_named_jobs(
     client: Client, jobs: list[SlurmJobRow], ids: Sequence[JobId], age_s: int | None, match: dict[str, str]
 ) -> list[SlurmJobRow]:
-    """Return `jobs`, which `cluster.read_jobs` has got for this `match`, with those that only the history has."""
-    since_us = 0 if age_s is None else max(0, int(time.time()) - age_s) * 1_000_000
-    match = {key: "" for key in ("ended_tasks", "sandboxes", "own") if key in match} | {"since_us": str(since_us)}
-
+    """Return `jobs`, which `cluster.read_jobs` has got for this `match`, with those of `ids` that only the history
+    has."""
+    match = _ended_match(age_s, match)
     rows: list[dict[str, Any]] = []
     for numbers in id_lists(_missing_numbers(jobs, ids)):
         rows += await client.query(ENDED_QUERY, match | {"numbers": numbers, "or_lower": ""})
     rows += await _read_continuations(client, rows, match)
-
-    if not ids:
-        if "own" in match:
-            match["owner"] = (await client.query("access"))[0]["asker"]
-        rows = await client.query(ENDED_QUERY, match)
-        forgotten = await read_forgotten(client)
-        if forgotten["until_us"] > since_us:
-            print(f"warning: {describe_horizon(forgotten)}", file=sys.stderr)
-
     return sorted(newest_of((*jobs, *jobs_of(rows))), key=lambda job: job.number)
+
+
+async def read_ended_pages(
+    client: Client, age_s: int | None, match: dict[str, str]
+) -> AsyncIterator[list[SlurmJobRow]]:
+    """Yield the history's jobs for a `match` of `cluster.read_jobs`, the last to end first."""
+    match = _ended_match(age_s, match)
+    if "own" in match:
+        match["owner"] = (await client.query("access"))[0]["asker"]
+
+    count = 0
+    with activity("reading ended jobs") as reading:
+        async for rows in read_pages(client, Query(new_id(), ENDED_QUERY, match)):
+            count += len(rows)
+            reading.text = f"reading ended jobs: {count:,} so far"
+            yield list(jobs_of(rows))
+
+    forgotten = await read_forgotten(client)
+    if forgotten["until_us"] > int(match["since_us"]):
+        print(f"warning: {describe_horizon(forgotten)}", file=sys.stderr)
+
+
+def _ended_match(age_s: int | None, match: dict[str, str]) -> dict[str, str]:
+    since_us = 0 if age_s is None else max(0, int(time.time()) - age_s) * 1_000_000
+    return {key: "" for key in ("ended_tasks", "sandboxes", "own") if key in match} | {"since_us": str(since_us)}
 
 
 async def _read_continuations(

@@ -282,12 +282,14 @@ def filter_entries(
 
 def print_parsable(lines: Iterable[Sequence[str]], options: Options) -> None:
     """Print cells with a delimiter after each or, for `--parsable2`, only between them."""
-    delimiter = options.get("delimiter", "|")
     for cells in lines:
-        line = delimiter.join(cells)
-        if "parsable2" not in options:
-            line += delimiter
-        print(line)
+        print(parsable_line(cells, options))
+
+
+def parsable_line(cells: Sequence[str], options: Options) -> str:
+    """Return one line of `print_parsable`."""
+    delimiter = options.get("delimiter", "|")
+    return delimiter.join(cells) + ("" if "parsable2" in options else delimiter)
 
 
 class Field(NamedTuple, Generic[T]):

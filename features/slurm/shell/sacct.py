@@ -7,8 +7,10 @@ from __future__ import annotations
 import contextlib
 import math
 import re
+import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from mesos_actor.features.job_client.shell.finding.lookup import id_lists
@@ -21,9 +23,19 @@ from mesos_actor.features.slurm.options import Options, parse_count, parse_time_
 from mesos_actor.features.slurm.shell import cluster, formats
 from mesos_actor.features.slurm.shell.ended import refuse_forgotten
 from mesos_actor.features.slurm.shell.formats import date, duration, elapsed_s, ended_s, started_s
+from mesos_actor.features.slurm.shell.spool import Place, Spool, open_spool
 from mesos_actor.features.slurm.shell.steps.lines import script_cells, step_cells
-from mesos_actor.features.slurm.shell.steps.records import BATCH, JobStep, has_script, parse_step_ids, read_steps
+from mesos_actor.features.slurm.shell.steps.records import (
+    BATCH,
+    MAX_JOBS,
+    JobStep,
+    has_script,
+    may_have_steps,
+    parse_step_ids,
+    read_steps,
+)
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.messages.history import QueryHistory
 from mesos_actor.runtime.client import Client, new_id, read_pages
 
@@ -211,15 +223,17 @@ async def read_jobs(
 ) -> list[SlurmJobRow]:
     """Return the jobs with their ended tasks. Only the history knows what those have used."""
     jobs = await cluster.read_jobs(client, ids, age_s, runs=True, sandboxes=True, own=own)
-    if not needs_history:
-        return jobs
-
-    with contextlib.suppress(InvalidInput):  # the cluster keeps no history
-        await _add_history(client, [job for job in jobs if any(entry.state not in LIVE for entry in job.entries)])
+    if needs_history:
+        await _add_history(client, jobs)
     return jobs
 
 
 async def _add_history(client: Client, jobs: Sequence[SlurmJobRow]) -> None:
+    with contextlib.suppress(InvalidInput):  # the cluster keeps no history
+        await _add_runs(client, [job for job in jobs if any(entry.state not in LIVE for entry in job.entries)])
+
+
+async def _add_runs(client: Client, jobs: Sequence[SlurmJobRow]) -> None:
     by_id = {framework_id: job for job in jobs for framework_id in job.framework_ids}
     for ids in id_lists(list(by_id)):
         async for rows in read_pages(client, QueryHistory(new_id(), "tasks", {"framework_id": ids})):
@@ -241,7 +255,7 @@ def _read_period_s(options: Options, ids: Sequence[JobId]) -> tuple[int, float]:
     return since_s, until_s
 
 
-def _read_candidates(options: Options, ids: Sequence[JobId], needs_history: bool) -> list[SlurmJobRow]:
+def _read_candidates(client: Client, options: Options, ids: Sequence[JobId]) -> AsyncIterator[list[SlurmJobRow]]:
     since_s, _ = _read_period_s(options, ids)
 
     # The leader only preselects, with a minute to spare.
@@ -249,7 +263,7 @@ def _read_candidates(options: Options, ids: Sequence[JobId], needs_history: bool
     if not ids:
         age_s = max(0, int(time.time()) - since_s) + 60
     is_own = not ids and not options.keys() & {"allusers", "user"}
-    return cluster.connection().ask(lambda client: read_jobs(client, ids, age_s, needs_history, is_own))
+    return cluster.read_job_pages(client, ids, age_s, runs=True, sandboxes=True, own=is_own)
 
 
 def _select_entries(options: Options, ids: Sequence[JobId], jobs: Sequence[SlurmJobRow]) -> list[ListingEntry]:
@@ -284,6 +298,74 @@ def _overlaps(entry: ListingEntry, since_s: float, until_s: float) -> bool:
     return entry.job.request.submitted_s <= until_s and end_s >= since_s
 
 
+class _Listing:
+    """The lines of one `sacct`. Each page of jobs becomes text at once, so memory does not grow with the listing."""
+
+    def __init__(self, options: Options) -> None:
+        self.columns = _columns(options)
+        self._options = options
+        self._ids = parse_step_ids(options.get("jobs", ""))
+        self._job_ids = [named.job for named in self._ids]
+        self._unit = read_choice(options, "units", "k", "m", "g", "t", "p")
+        self._with_steps = "allocations" not in options
+        names = {column.name for column in self.columns}
+        self._needs_steps = self._with_steps or "DerivedExitCode" in names
+        self._needs_history = self._needs_steps or "nodelist" in options or not names.isdisjoint(RUN_FIELDS)
+        #: The last entries whose hosts may know steps. They are asked once all jobs are known.
+        self._with_hosts: dict[Place, ListingEntry] = {}
+        self._named_jobs: list[SlurmJobRow] = []
+
+    async def read_jobs(self, client: Client, spool: Spool) -> None:
+        """Put the lines of all jobs into the spool, without their numbered steps."""
+        is_registry = True
+        async for jobs in _read_candidates(client, self._options, self._job_ids):
+            if self._needs_history:
+                await _add_history(client, jobs)
+            if self._ids:
+                self._named_jobs += jobs
+            self._add_page(spool, jobs, is_registry)
+            is_registry = False
+            for job in jobs:
+                job.forget_entries()
+
+    def _add_page(self, spool: Spool, jobs: Sequence[SlurmJobRow], is_registry: bool) -> None:
+        # As in `newest_of`, a continuation counts for its job, and of two rows of one job the history's.
+        versions = {job.number: 2 * id_number(job.framework_id) + (not is_registry) for job in jobs}
+        entries = {
+            Place(entry.job.number, versions[entry.job.number], position): entry
+            for position, entry in enumerate(_select_entries(self._options, self._job_ids, jobs))
+        }
+        unlisted = versions.keys() - {place.number for place in entries}
+        spool.add((Place(number, versions[number], 0), "") for number in unlisted)
+        spool.add((place, self._format(entry, ())) for place, entry in entries.items())
+
+        if self._needs_steps:
+            found = self._with_hosts | {place: entry for place, entry in entries.items() if may_have_steps(entry)}
+            last = islice(
+                filter(spool.is_newest, sorted(found, reverse=True)), MAX_JOBS + 1
+            )  # one more, for the warning
+            self._with_hosts = {place: found[place] for place in sorted(last)}
+
+    def add_steps(self, spool: Spool) -> None:
+        """Replace the lines of the jobs whose hosts know numbered steps."""
+        steps = read_steps(list(self._with_hosts.values()))
+        with_steps = ((place, entry) for place, entry in self._with_hosts.items() if steps.get(entry.id))
+        spool.add((place, self._format(entry, steps[entry.id])) for place, entry in with_steps)
+
+    def _format(self, entry: ListingEntry, steps: Sequence[JobStep]) -> str:
+        # An id may name a step, as in `7.batch`. Then only that line of its job is printed.
+        names_steps = any(named.step_id for named in self._ids)
+        text = ""
+        for step_id, cells in _cells_by_step(entry, steps, self._unit, with_steps=self._with_steps).items():
+            if not names_steps or any(named.names(entry, step_id) for named in self._ids):
+                texts = [_cell(column.name, entry, cells, self._options) for column in self.columns]
+                text += f"{_format_line(texts, self.columns, self._options)}\n"
+        return text
+
+    async def refuse_forgotten(self, client: Client) -> None:
+        await refuse_forgotten(client, self._named_jobs, self._job_ids)
+
+
 def main(options: Options, words: list[str]) -> None:
     """List jobs: the user's since midnight, unless the options say otherwise."""
     cluster.refuse_words(words)
@@ -291,41 +373,33 @@ def main(options: Options, words: list[str]) -> None:
         print(*sorted(FIELDS), sep="\n")
         return
 
-    columns = _columns(options)
-    ids = parse_step_ids(options.get("jobs", ""))
-    unit = read_choice(options, "units", "k", "m", "g", "t", "p")
-    with_steps = "allocations" not in options
-    needs_steps = with_steps or any(column.name == "DerivedExitCode" for column in columns)
-    needs_history = needs_steps or "nodelist" in options or any(column.name in RUN_FIELDS for column in columns)
-
-    job_ids = [named.job for named in ids]
-    jobs = _read_candidates(options, job_ids, needs_history)
-    entries = _select_entries(options, job_ids, jobs)
-    steps = read_steps(entries) if needs_steps else {}
-
-    # An id may name a step, as in `7.batch`. Then only that line of its job is printed.
-    names_steps = any(named.step_id for named in ids)
-    lines = []
-    for entry in entries:
-        for step_id, cells in _cells_by_step(entry, steps.get(entry.id, ()), unit, with_steps=with_steps).items():
-            if not names_steps or any(named.names(entry, step_id) for named in ids):
-                lines.append([_cell(column.name, entry, cells, options) for column in columns])
-    print_table(lines, columns, options)
-    cluster.connection().ask(lambda client: refuse_forgotten(client, jobs, job_ids))
+    listing = _Listing(options)
+    with open_spool() as spool:
+        cluster.connection().ask(lambda client: listing.read_jobs(client, spool))
+        listing.add_steps(spool)
+        print_table([], listing.columns, options)
+        sys.stdout.writelines(spool.texts())
+    cluster.connection().ask(listing.refuse_forgotten)
 
 
 def print_table(lines: list[list[str]], columns: Sequence[Column], options: Options) -> None:
     """Print cells in their columns, or with delimiters."""
-    has_header = "noheader" not in options
-    if "parsable" in options or "parsable2" in options:
-        if has_header:
-            lines = [[column.name for column in columns], *lines]
-        formats.print_parsable(lines, options)
-        return
+    if "noheader" in options:
+        header = []
+    elif _is_parsable(options):
+        header = [[column.name for column in columns]]
+    else:
+        header = [[column.name[: column.width] for column in columns], ["-" * column.width for column in columns]]
 
-    if has_header:
-        header = [column.name[: column.width] for column in columns]
-        rule = ["-" * column.width for column in columns]
-        lines = [header, rule, *lines]
-    for cells in lines:
-        print("".join(f"{column.fit(cell)} " for column, cell in zip(columns, cells, strict=True)))
+    for cells in (*header, *lines):
+        print(_format_line(cells, columns, options))
+
+
+def _format_line(cells: Sequence[str], columns: Sequence[Column], options: Options) -> str:
+    if _is_parsable(options):
+        return formats.parsable_line(cells, options)
+    return "".join(f"{column.fit(cell)} " for column, cell in zip(columns, cells, strict=True))
+
+
+def _is_parsable(options: Options) -> bool:
+    return "parsable" in options or "parsable2" in options

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import base64
 import json
+import weakref
 from typing import Any
 
 import msgspec
 import pytest
 
+from mesos_actor.features.history import job_filter
 from mesos_actor.features.history.recorder import Recorder
 from mesos_actor.features.history.shell.port import HistoryPort
 from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.features.jobs.hosting.submission import Submission, read_state
+from mesos_actor.features.slurm.listing import SlurmJobRow
+from mesos_actor.features.slurm.shell import sacct
 from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.ended_jobs import FindJobs, JobsFound
 from mesos_actor.protocol.messages.history import ENDED_JOBS
@@ -182,6 +186,41 @@ def test_a_stuck_history_holds_up_new_jobs_of_a_team_at_its_limit(monkeypatch: p
     sim.run(15)
     run_to_end(sim, large)
     assert len(rows(sim, ENDED_JOBS)) == 3
+
+
+@pytest.mark.parametrize("options", ["-X", ""])
+def test_sacct_lists_each_job_once_by_its_number_and_holds_one_page(
+    monkeypatch: pytest.MonkeyPatch, options: str
+) -> None:
+    sim = team_cluster(runs=lambda _launch: Run(duration_us=next(seconds) * 1_000_000))
+    seconds = iter(range(16, 0, -2))
+    jobs = [sbatch(sim, "--mem 32") for _ in range(8)]
+    for job in jobs:
+        outcome(sim, job)
+    sim.run(3)
+
+    live = weakref.WeakSet[SlurmJobRow]()
+    sizes = []
+    build = SlurmJobRow.__init__
+
+    def counted(row: SlurmJobRow, data: Any) -> None:
+        build(row, data)
+        if "ended_us" in data and not data["tasks"]:
+            live.add(row)
+            sizes.append(len(live))
+
+    line = f"sacct {options} -nP -o JobID,State -S 2000-01-01"
+    expected = [f"{id_number(job)}{step}|COMPLETED" for job in jobs for step in ("", ".batch")[: 1 if options else 2]]
+    monkeypatch.setattr(job_filter, "MAX_PAGE_BYTES", 1)
+    assert type_command(sim, line).text.splitlines() == expected
+
+    let_the_registry_forget(sim)
+    sim.leader.cluster.completed.frameworks.clear()
+    monkeypatch.setattr(SlurmJobRow, "__init__", counted)
+    monkeypatch.setattr(sacct, "MAX_JOBS", 1)
+    assert type_command(sim, line).text.splitlines() == expected
+    assert len(sizes) == 8
+    assert max(sizes) <= 5
 
 
 def test_a_forgotten_job_is_told_from_one_that_never_was() -> None:

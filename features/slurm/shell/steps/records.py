@@ -181,6 +181,11 @@ async def _read_logs(
     return steps, reader.silent_hosts
 
 
+def may_have_steps(entry: ListingEntry) -> bool:
+    """Whether `read_steps` would ask a host about this entry."""
+    return _first_run(entry) is not None
+
+
 def read_steps(entries: Sequence[ListingEntry], *, needs_all: bool = False) -> dict[str, list[JobStep]]:
     """Return the numbered steps by the ids of their entries, whose jobs were read with `sandboxes`. If a host is
     silent, this warns or, with `needs_all`, raises Unavailable."""

@@ -65,7 +65,9 @@ def _csv_column(name: str, kind: type, values: list[Any]) -> list[Any]:
 
     # Users choose names and messages, and a spreadsheet would run such a cell as a formula.
     formulas = {value for value in set(values) if isinstance(value, str) and value.startswith(FORMULA_STARTS)}
-    return [f"'{value}" if value in formulas else value for value in values] if formulas else values
+    if not formulas:
+        return values
+    return [f"'{value}" if value in formulas else value for value in values]
 
 
 def _csv_writer(file: TextIO, columns: Columns) -> Write:

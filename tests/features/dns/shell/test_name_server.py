@@ -102,7 +102,8 @@ def test_an_answer_is_built_when_the_endpoints_change_and_fits_each_query(monkey
         response = ask(zone, query)
         assert query.is_response(response)
         assert response.question[0].name.to_text() == f"{name}."
-        assert (response.edns, len(response.answer[0])) == (query.edns, 1)
+        assert response.edns == query.edns
+        assert len(response.answer[0]) == 1
     assert render.call_count == 1
 
     hosts.append("10.0.0.2")

@@ -116,7 +116,7 @@ def jobs(
 
 
 def _period_us(since: str, until: str) -> tuple[int, int]:
-    """As `events.period_us`, with 0 for a period without an end."""
+    """As `moments.period_us`, with 0 for a period without an end."""
     if not since and not until:
         return 0, 0
 

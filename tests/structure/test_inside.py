@@ -83,6 +83,7 @@ JOINS = {
     "checkpoint_links.write_link": "likewise; the note's text is a checked name and the agent's own directory",
     "checkpoint_links.find_link": "the text of such a note",
     "disk/deletions.write_list": "a fixed name in an open directory; `remove_all` follows no link",
+    "disk/merging.link_folders": "a checked GROUP/INDEX, in a new directory that only the agent can enter",
     "disk/merging._merge_entry": "a name that an open directory lists; `remove_all` follows no link",
     "output/changes.watch": "the number of a descriptor that inside.py has opened",
     "curve_files._path_of": "the names of a sandbox, which the agent has made, in a directory that no task can write",

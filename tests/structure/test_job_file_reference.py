@@ -13,6 +13,7 @@ import pytest
 from jsonschema import Draft7Validator
 
 from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
+from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.protocol.errors import InvalidInput
 from scripts.generate.pages.job_files import CHOICES, EXAMPLES, FILES, RANGES, TABLES, Key, schema_text
@@ -62,9 +63,9 @@ def test_the_files_on_the_page_and_in_the_examples_are_valid() -> None:
     assert EXAMPLE_FILES
     directories = dict.fromkeys(FILES.values(), Path()) | {path.read_text(): path.parent for path in EXAMPLE_FILES}
     for text, directory in directories.items():
-        data = tomllib.loads(text)
+        data = FileVariables({"servers": "2"}).fill(tomllib.loads(text))
         assert _verdicts(data)[1] == ""
-        with contextlib.chdir(directory):
+        with contextlib.chdir(directory.parent if directory.name == "jobs" else directory):
             packed = with_local_files(data)
         for job in packed.get("service", [packed]):
             parse(job)

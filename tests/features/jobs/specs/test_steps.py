@@ -23,8 +23,10 @@ def test_a_groups_own_keys_replace_the_defaults_and_tables_are_merged() -> None:
 
     first, second = batch_spec(data).task
 
-    assert (first.retries, first.env, first.command) == (2, {"A": "1", "B": "1"}, ())
-    assert (second.retries, second.env) == (0, {"A": "1", "B": "2"})
+    assert [first.retries, second.retries] == [2, 0]
+    assert first.env == {"A": "1", "B": "1"}
+    assert second.env == {"A": "1", "B": "2"}
+    assert not first.command
 
 
 def test_a_run_of_a_cron_job_has_its_time_beside_the_default_variables() -> None:

@@ -8,7 +8,10 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import time
 from collections.abc import Callable, Iterable
+from itertools import groupby
+from operator import attrgetter
 from typing import TYPE_CHECKING, Annotated, Any, Generic, NamedTuple
 
 from typer import Argument, BadParameter
@@ -30,10 +33,11 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.hosts import HostRow
     from mesos_actor.protocol.rows.jobs import JobRow
     from mesos_actor.protocol.rows.tasks import TaskRow
+    from mesos_actor.runtime.client import Client
 
 
 TIMEOUT_S = 1.5
-"""How long a completion waits for the master before it offers nothing. The shell is blocked meanwhile."""
+"""How long a completion waits for an answer, and after how long it asks no more. The shell is blocked meanwhile."""
 MAX_NAMES = 1_000
 """The most names that one completion offers."""
 SAFE_NAME = re.compile(r"\w[\w.@+/-]*", re.ASCII)
@@ -145,22 +149,21 @@ def add_completion(command: Any, top: str) -> None:
 
 
 def _complete(sources: tuple[CompletionSource, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:
-    import asyncio
-
-    from mesos_actor.runtime.client import Client
-
     names: set[str] = set()
+    deadline_s = time.monotonic() + TIMEOUT_S
 
     async def collect(client: Client) -> None:
-        async with asyncio.timeout(TIMEOUT_S):
-            for source in sources:
-                async for page in client.pages(source.query):
-                    found = (name for row in page for name in source.names(row))
-                    names.update(name for name in found if name.startswith(begun) and SAFE_NAME.fullmatch(name))
+        for query, alike in groupby(sources, attrgetter("query")):
+            readers = [source.names for source in alike]
+            async for page in client.pages(query):
+                found = (name for row in page for read in readers for name in read(row))
+                names.update(name for name in found if name.startswith(begun) and SAFE_NAME.fullmatch(name))
+                if time.monotonic() > deadline_s:
+                    return
 
     # An error message would land in the middle of the user's line; the command itself reports the error.
-    with contextlib.suppress(MesosActorError, TimeoutError):
-        Connection(given.get("masters"), given.get("key_dir"), bool(given.get("insecure")), TIMEOUT_S).call(collect)
+    with contextlib.suppress(MesosActorError):
+        Connection(given.get("masters"), given.get("key_dir"), bool(given.get("insecure")), TIMEOUT_S).ask(collect)
     return [CompletionItem(name) for name in sorted(names)[:MAX_NAMES]]
 
 

@@ -32,6 +32,8 @@ FORWARDED = (
 )
 """The signals that a command may handle. Any other that ends the front ends the worker too, through the lifeline."""
 _MAX_STATUS_BYTES = 16
+_COMPLETING = b"_MESOS_ACTOR_COMPLETE"
+"""The variable in which the shell asks for completions. It gives the program no words then."""
 
 
 def hand_over(program: str) -> None:
@@ -42,7 +44,8 @@ def hand_over(program: str) -> None:
     """
     _forget_coerced_locale()
     words = sys.argv[1:]
-    if not words or words[0] not in SERVED[program] or posix.environ.get(OFF_VARIABLE.encode()):
+    is_served = words[0] in SERVED[program] if words else program == "mesos-actor" and _COMPLETING in posix.environ
+    if not is_served or posix.environ.get(OFF_VARIABLE.encode()):
         return
     if not address.can_be_reproduced():
         return
@@ -96,7 +99,7 @@ def _needs_own_process(words: list[str], own: peers.Process) -> bool:
     is_watching = "--watch" in words or "w" in short_options
     if is_watching and posix.isatty(1):
         return True
-    if not posix.isatty(0):
+    if not (words and posix.isatty(0)):
         return False
     has_input = "--interactive" in words or "i" in short_options
     is_typed = words[0] == "run" or (words[0] == "exec" and has_input) or words in (["sbatch"], ["scontrol"])

@@ -48,6 +48,7 @@ def _import_late_modules() -> None:
     """Import the modules that the commands would import while they run."""
     import hashlib  # noqa: F401
 
+    from mesos_actor.apps.cli import completion  # noqa: F401
     from mesos_actor.apps.cli.views import job_view, queue_view, why_view  # noqa: F401
     from mesos_actor.features.job_client.shell.admitting import absolute_paths, own_variables  # noqa: F401
     from mesos_actor.features.job_client.shell.finding import report  # noqa: F401

@@ -81,6 +81,7 @@ ROWS = {
     "jobs": Row("`jobs`, ms", "jobs"),
     "tasks": Row("`tasks`, ms", "tasks"),
     "array": Row("{:,} short tasks on 2 slots, a second", "array", 2, 2_000),
+    "sweep": Row("{:,} Python tasks with a workdir and a package, a second", "sweep", 2, 200),
     "graph": Row("a graph of {:,} tasks, a second", "graph", 2, 1_000, layers),
     "chain": Row("a chain of {:,} tasks, a second", "graph", 2, 200, chain),
     "wide": Row("{:,} short tasks on 64 slots, a second", "array", 64, 20_000),
@@ -165,6 +166,8 @@ def measure(system: Contestant, row: str, scale: float) -> float:
         return statistics.median(command_ms(method) for _ in range(REPEATS))
     count = task_count(type(system), row, scale)
     work = ROWS[row].work(count)
+    if prepare := getattr(system, f"prepare_{row}", None):
+        prepare()
     os.sync()  # or it would pay for the files of the system before it
     return 1_000 * count / command_ms(lambda: method(work))
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import sys
 import time
 import urllib.request
 from collections.abc import Callable
@@ -21,6 +22,7 @@ from typing import Any, ClassVar
 
 from benchmarks.measuring import cpu_s, memory_mib
 from benchmarks.peers.real_slurm import real_slurm
+from benchmarks.peers.sweep_project import PACKAGE, PROJECT, STEP, write_project
 from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports
 
 TRUE = "/bin/true"
@@ -147,6 +149,15 @@ class MesosActor(Contestant):
 
     def array(self, count: int) -> None:
         self._cli("wait", self._cli("submit", "--instances", count, "--", *SHORT_TASK))
+
+    def prepare_sweep(self) -> None:
+        write_project(self.directory)
+        self.sweep(1)  # builds the environment
+
+    def sweep(self, count: int) -> None:
+        index = ("--env", "PIP_NO_INDEX=1", "--env", f"PIP_FIND_LINKS={self.directory}/wheels")
+        options = ("--instances", count, "--workdir", PROJECT, "--package", PACKAGE, *index)
+        self._cli("wait", self._cli("submit", *options, "--", "python", STEP))
 
     def hold(self, count: int) -> None:
         for _ in range(count):
@@ -338,6 +349,16 @@ class HyperQueue(Contestant):
 
     def array(self, count: int) -> None:
         self._submit(SHORT_TASK, {"cwd": str(self.directory)}, [[]] * count)
+
+    def prepare_sweep(self) -> None:
+        write_project(self.directory)
+        uv = (sys.executable, "-m", "uv")
+        self._call(*uv, "venv", "--python", sys.executable, "env")
+        self._call(*uv, "pip", "install", "--python", "env", "--no-index", "--find-links", "wheels", PACKAGE)
+
+    def sweep(self, count: int) -> None:
+        command = (str(self.directory / "env/bin/python"), STEP)
+        self._submit(command, {"cwd": str(self.directory / PROJECT)}, [[]] * count)
 
     def graph(self, graph: Graph) -> None:
         self._submit((TRUE,), {"stdout": None, "stderr": None}, graph)

@@ -28,8 +28,10 @@ PLACES = ("near", "apart")
 ROWS = {
     "put": "100 calls share 90 MiB, by `put`, s",
     "plain": "the same, passed plainly, s",
-    "argument": "an argument of 256 MiB, s",
-    "result": "a result of 256 MiB, s",
+    "result": "a result of 256 MiB, the first, s",
+    "result again": "the median of five more, s",
+    "argument": "an argument of 256 MiB, the first after those, s",
+    "argument again": "the median of five more, s",
     "chain": "100 MiB through five calls, s",
     "memory": "memory of eight workers that read 500 MiB, beyond idle ones, in copies of the value",
 }

@@ -10,11 +10,13 @@ from __future__ import annotations
 
 import json
 import os
+import statistics
 import sys
 import time
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
+from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,6 +25,9 @@ READERS = 8
 READ_MIB = 500
 CALLS = 100
 PIPELINES = ["chain", "tree"]
+REPEATED = ("result", "argument")
+"""The rows that are timed REPEATS more times. A first transfer also pays for memory pages that were never used."""
+REPEATS = 5
 
 
 class System(NamedTuple):
@@ -65,6 +70,13 @@ def time_rows(system: System, rows: list[str]) -> dict[str, float]:
         futures = [submit(look, value, index) for index in range(CALLS)]
         return list(map(get, futures)) == list(range(first, first + CALLS))
 
+    marks = count()
+
+    def pass_new_array() -> bool:
+        array = make(256)
+        array[7] = mark = next(marks)  # a host would know the same bytes again
+        return bool(get(submit(look, array, 7)) == mark)
+
     def chain() -> bool:
         future = keep(make, 100)
         for _ in range(3):
@@ -76,19 +88,25 @@ def time_rows(system: System, rows: list[str]) -> dict[str, float]:
         return bool(get(submit(look, keep(add, *pairs), 1)) == 4)
 
     work: dict[str, Callable[[], bool]] = {
-        "argument": lambda: get(submit(look, make(256), 7)) == 7,
+        "argument": pass_new_array,
         "result": lambda: get(submit(make, 256)).sum() > 0,
         "put": lambda: share(put(make(90)), 0),
         "plain": lambda: share(make(90)[1:], 1),  # other bytes, which the host does not have yet
         "chain": chain,
         "tree": tree,
     }
-    figures = {}
-    for row in rows:
+
+    def took_s(row: str) -> float:
         began_s = time.perf_counter()
         if not work[row]():
             sys.exit(f"{row}: the result is wrong")
-        figures[row] = time.perf_counter() - began_s
+        return time.perf_counter() - began_s
+
+    figures = {}
+    for row in rows:
+        figures[row] = took_s(row)
+        if row in REPEATED:
+            figures[f"{row} again"] = statistics.median(took_s(row) for _ in range(REPEATS))
     return figures
 
 
@@ -97,7 +115,7 @@ def time_ours(is_laptop: bool) -> dict[str, float]:
 
     with ClusterExecutor(WORKERS, mem=3_000) as pool:
         system = System(pool.submit, lambda future: future.result(), pool.put, pool.keep)
-        return time_rows(system, PIPELINES if is_laptop else ["argument", "result", "put", "plain", "chain"])
+        return time_rows(system, PIPELINES if is_laptop else [*REPEATED, "put", "plain", "chain"])
 
 
 def ray_system(ray: Any) -> System:
@@ -118,11 +136,13 @@ def time_ray(where: str) -> dict[str, float]:
 
     os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # loopback only
     ray = import_module("ray")
+    # The dashboard's process asks for a cloud's metadata, whatever the settings say.
+    import_module("ray._private.node").Node.start_api_server = lambda *_, **__: None
     cluster = import_module("ray.cluster_utils").Cluster()
     for cpus in (0, WORKERS) if where == "apart" else (WORKERS,):
         cluster.add_node(num_cpus=cpus, object_store_memory=1_500 << 20, include_dashboard=False)
     with ray.init(cluster.address):
-        return time_rows(ray_system(ray), ["argument", "result", "put", "chain"])
+        return time_rows(ray_system(ray), [*REPEATED, "put", "chain"])
 
 
 def time_dask() -> dict[str, float]:

@@ -204,6 +204,14 @@ def test_exec_has_the_callers_streams_and_signals_and_the_commands_status(served
     served.ok("cancel", job)
 
 
+def test_the_shell_gets_its_completions_from_a_worker(served: Cluster, tmp_path: Path) -> None:
+    job = served.submit("--name", "completed-job", "--hold", "--", "true")
+    asking = {"COMP_WORDS": "mesos-actor logs completed-", "COMP_CWORD": "2", "_MESOS_ACTOR_COMPLETE": "complete_bash"}
+
+    assert bash(served, tmp_path, OURS, **asking).stdout == "completed-job\n"
+    served.ok("cancel", job)
+
+
 def test_a_sigterm_for_all_processes_lets_run_end_its_task(served: Cluster, tmp_path: Path) -> None:
     script = f"trap 'sleep 0.3; touch {tmp_path}/saved; exit' TERM; echo ready; while :; do sleep 0.05; done"
     run = served.spawn_program("terminated", [*SERVED_ONLY, "mesos-actor", "run", "--", "sh", "-c", script], None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.protocol.messages.base import Message
@@ -139,7 +140,7 @@ class VolumesHaveOneOwner(ClusterInvariant):
 
 class BorrowedVolumesAreKept(ClusterInvariant):
     """Invariant: a task borrows only volumes of its own role, and the leader destroys none that it knows to be
-    borrowed.
+    borrowed. It does not start while another job's task that writes to the volume is stopping.
     """
 
     name = "borrowed-volumes-are-kept"
@@ -152,6 +153,8 @@ class BorrowedVolumesAreKept(ClusterInvariant):
         machine = self.agent_on(event.host)
         if machine is None or not machine.up:
             return
+        if isinstance(message, LaunchContainer) and event.sender == AGENT:
+            self._judge_start(machine, message)
 
         for run in machine.actor.workload.runs():
             container = machine.survivors.containers.get(run.container_id)
@@ -161,6 +164,20 @@ class BorrowedVolumesAreKept(ClusterInvariant):
                     self.fail(f"{run.container_id} of role {run.role} borrows {directory}")
                 if message == TendVolume("delete", directory) and self._is_wanted(run):
                     self.fail(f"{directory} is deleted while {run.container_id} has borrowed it")
+
+    def _judge_start(self, machine: SimAgent, launch: LaunchContainer) -> None:
+        borrowed = {volume.directory for volume in launch.volumes if volume.borrowed}
+        for other in machine.survivors.containers.values() if borrowed and not launch.command.has_folders else ():
+            # A stop may overtake a launch that is on its way to the port.
+            is_stopping = other.signalled_us is not None and other.signalled_us + SECOND_US < self.sim.world.now_us
+            written = {volume.directory for volume in other.launch.volumes if not volume.read_only}
+            if (
+                is_stopping
+                and not other.ended
+                and other.launch.framework_id != launch.framework_id
+                and borrowed & written
+            ):
+                self.fail(f"{launch.container_id} borrows a volume that {other.launch.container_id} is still closing")
 
     def _is_wanted(self, run: TaskRun) -> bool:
         master = self.sim.leading()

@@ -130,6 +130,8 @@ class Jobs:
                 return
             case instructions.Requeue(tasks=()):
                 request = instructions.Requeue((task_id,))
+            case instructions.Restart(tasks=("",)):
+                request = instructions.Restart((task_id,))
             case instructions.Cancel(task=""):
                 request = instructions.Cancel(task_id)
             case instructions.Retire(copy=""):

@@ -113,9 +113,10 @@ def _draw_actions(rng: random.Random, store: File, round_s: int) -> Iterator[Any
     def soon_us() -> int:
         return round_s * SECOND_US + rng.randrange(rng.choice((1, 8)) * SECOND_US)
 
+    is_partial = random.Random(f"{store} {round_s}").random() < 0.3  # as `apply` restarts what has an old secret
     changed = store | {"command": command(ENDLESS_S + round_s), "cpus": rng.choice((0.5, 1, 3))}
     yield OrderJob(soon_us(), "db", instructions.Apply(changed))
-    yield OrderJob(soon_us(), "db", instructions.Restart())
+    yield OrderJob(soon_us(), "db", instructions.Restart(("",) if is_partial else ()))
     yield CrashTask(soon_us(), "db")
     for number in rng.sample(range(3), k=2):
         yield DrainAgent(soon_us(), number, lasts_us=rng.choice((20, 60)) * SECOND_US)

@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.agent_parts.configuration import Configuration
 from mesos_actor.features.jobs.specs.services import service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.operations import MoveVolume
+from mesos_actor.testing import InvariantViolation
 from tests.features.jobs.job_cluster import instruct, rows, submit
 from tests.features.jobs.service.service_scene import VOLUME, Scene
 
@@ -99,3 +101,23 @@ def test_a_job_gets_a_volume_only_when_its_stopping_instance_has_ended(stop: dic
     assert states() == ["KILLING", "STAGING"]
     scene.sim.run(10)
     assert [state for state in states() if state != "KILLED"] == ["RUNNING"]
+
+
+def restore_while_the_database_stops() -> None:
+    scene = Scene()
+    scene.apply(
+        "db", volume=VOLUME, command=["sim-task", "9999", "0", "ignores-term"], kill_grace="20s", shutdown_delay="0s"
+    )
+    instruct(scene.sim, scene.jobs["db"], "scale", instances=0)
+    scene.sim.run(5)
+    task = {"name": "copy", "command": ["sleep", "99"], "mounts": MOUNTS}
+    submit(scene.sim, "batch", {"name": "restore", "role": "shop", "task": [task]})
+    scene.sim.run(30)
+
+
+def test_a_planted_start_beside_a_stopping_writer_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    restore_while_the_database_stops()
+
+    monkeypatch.setattr(Configuration, "_has_stopping_writer", lambda *_: False)
+    with pytest.raises(InvariantViolation, match="is still closing"):
+        restore_while_the_database_stops()

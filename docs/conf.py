@@ -21,7 +21,7 @@ SECTIONS = {
         "docs/work",
         "commands workdir packages batches sweeps training gangs mpi cron elastic",
     ),
-    "Run services": ("docs/work", "services configuration discovery autoscaling volumes stores"),
+    "Run services": ("docs/work", "services configuration discovery autoscaling volumes stores deploying"),
     "Choose resources and hosts": ("docs/work", "resources memory gpus placement containers queue"),
     "Watch and debug jobs": ("docs/work", "terminal page report curves ssh notify resident"),
     "Use Slurm's commands": ("docs/work", "slurm slurm-steps"),

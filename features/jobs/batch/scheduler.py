@@ -324,6 +324,8 @@ class Batch(Engine):
         state = self.state
         if state.outcome or state.lost or state.lineages.waiting or state.handed.doubted or self._homes:
             return None
+        if any(group.spec.files_from and group.opened and group.ready for group in state.groups.values()):
+            return None  # a new scheduler would first ask for the folders, and so miss the offer that has woken it
         if len(state.running) > MAX_FEW or not all(map(self._only_runs, state.running)):
             return None
         if any(task_id in state.running for task_id in self._outdated):  # no agent confirms a new time limit

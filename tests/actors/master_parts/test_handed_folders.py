@@ -213,3 +213,14 @@ def test_jobs_that_fill_a_host_with_folders_do_not_wait_for_one_another_for_ever
     sim.run(11)  # the host hears of that end with its next report
     instruct(sim, second, "update", hold=False)  # ends the pause after its refusals
     assert outcome(sim, second) == "finished"
+
+
+def test_a_step_that_has_waited_long_for_capacity_takes_the_first_that_it_is_offered() -> None:
+    sim, job = start(step("a"), step("b", "a", cpus=2), hosts=1)
+    submit(sim, "batch", {"name": "other", "task": [{"name": "t", "command": ["sleep", "200"], "cpus": 1}]})
+    sim.until(lambda: len(sim.ledger()) == 2)
+    for _ in range(3):
+        submit(sim, "batch", {"name": "later", "task": [{"name": "u", "command": ["sleep", "200"], "cpus": 1.5}]})
+
+    assert outcome(sim, job) == "finished"
+    assert started(sim)[:3] == ["a.0", "t.0", "b.0"]

@@ -7,9 +7,11 @@ The link in the sandbox cannot say that, because the task may replace the link. 
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from mesos_actor.isolation.launcher.output_note import files_of
 from mesos_actor.runtime.store import sync_directory
 
 NOTES = "checkpoint-links"
@@ -51,6 +53,20 @@ def find_link(sandbox: str) -> CheckpointLink | None:
     name, _, below = text.partition("/")
     directory = Path(sandbox).parents[2] / below
     return CheckpointLink(name, str(directory)) if directory.is_dir() else None
+
+
+def is_link_in_place(sandbox: str) -> bool:
+    """Whether a task without an image still has the link to its folder. Raises OSError."""
+    link = find_link(sandbox)
+    if link is None:
+        return False
+
+    # A task without a workdir may have made a folder that looks like one.
+    for place in (sandbox, files_of(sandbox)):
+        with suppress(OSError):  # missing, or no link
+            if Path(place, link.name).readlink().name == Path(link.directory).name:
+                return True
+    return False
 
 
 def remove_link(sandbox: str) -> None:

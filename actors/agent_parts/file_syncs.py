@@ -66,6 +66,14 @@ def unsynced_outcome(error: str) -> TaskOutcome:
     return TaskOutcome(TaskState.FAILED, Reason.EXIT_STATUS_UNKNOWN, text)
 
 
+def unlinked_outcome(run: TaskRun) -> TaskOutcome:
+    """Return the outcome of a success that would hand on other files than the task has left, most often none."""
+    assert run.task.command is not None and run.task.command.checkpoint is not None
+    name = run.task.command.checkpoint.path
+    text = f"The command has removed or replaced `{name}`, so its files cannot be handed on; only write into `{name}`"
+    return TaskOutcome(TaskState.FAILED, Reason.COMMAND_FAILED, text)
+
+
 def sync_output(ctx: Context, run: TaskRun, exited: ContainerExited) -> None:
     """Have the output of a task without success written to disk, since the output tells what has gone wrong.
 
@@ -133,8 +141,10 @@ class FileSyncs:
             volumes += (directory_of(container.checkpoint_key),)
         group_container = container.group_container if isinstance(container, TaskRun) else ContainerId("")
         wait_us = SHARE_US if isinstance(container, TaskRun) and container.handed_over_us else 0
+        folder = definition.command.checkpoint
+        checks_link = folder is not None and folder.is_handed_on and not definition.command.image  # there it is mounted
         request = SyncFiles(
-            self._number, container.framework_id, container.container_id, group_container, volumes, wait_us
+            self._number, container.framework_id, container.container_id, group_container, volumes, wait_us, checks_link
         )
         ctx.send_at_once(SYNC, request)
 
@@ -146,6 +156,8 @@ class FileSyncs:
     def on_synced(self, ctx: Context, _sender: Address, message: FilesSynced) -> None:
         sync = self._syncs.get(message.container_id)
         if sync is not None and sync.number == message.number:
+            if isinstance(sync.container, TaskRun):
+                sync.container.lacks_link = message.lacks_link
             self._complete(ctx, sync, message.error)
 
     def _complete(self, ctx: Context, sync: _Sync, error: str) -> None:

@@ -262,6 +262,8 @@ class TaskRun(msgspec.Struct, eq=False):
     """The principal that requested the kill, unless the framework did."""
     awaits_sync: bool = False
     """Its executor has reported its success, which waits until the executor's files are on disk."""
+    lacks_link: bool = False
+    """As in FilesSynced."""
     is_duplicate: bool = False
     """Whether the task's id is in use elsewhere, as in KillTask."""
     has_duplicate_deadline: bool = False

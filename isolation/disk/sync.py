@@ -21,6 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from mesos_actor.isolation.checkpoint_links import is_link_in_place
 from mesos_actor.isolation.disk.inputs import NO_INPUTS, FetchedInputs, Inputs, place_of
 from mesos_actor.isolation.disk.quota import XFS_MAGIC, magic_of
 from mesos_actor.isolation.disk.space import keep_write_errors, sync_file_system
@@ -281,6 +282,14 @@ class _Moment(NamedTuple):
     monotonic_s: float
 
 
+class _Result(NamedTuple):
+    """The directories that a sync has written to disk, or else the fields of FilesSynced that say why it has not."""
+
+    synced: Sequence[Path] = ()
+    error: str = ""
+    lacks_link: bool = False
+
+
 class SyncPort:
     """The port (I/O adapter) that writes tasks' files to disk, and answers each SyncFiles. The agent's number of
     containers bounds those that wait. Also serves SyncOutput.
@@ -352,8 +361,8 @@ class SyncPort:
             return str(error)
         return ""
 
-    def _sync(self, requests: Sequence[SyncFiles]) -> list[Path] | str:
-        """Return the directories that are on disk now, or an error. Runs on a thread."""
+    def _sync(self, requests: Sequence[SyncFiles]) -> _Result:
+        """Runs on a thread. A request with volumes is the only one."""
         job = requests[0].framework_id
         names = [
             name
@@ -362,6 +371,9 @@ class SyncPort:
         ]
         try:
             sandboxes = [Path(sandbox_of(self._work_dir, job, name)) for name in dict.fromkeys(names)]
+            if requests[0].checks_link and not is_link_in_place(str(sandboxes[0])):
+                return _Result(lacks_link=True)
+
             parents = 1 if sandboxes[0].parent in self._synced else 2  # the job's own directory is new only once
             changed_since_s = {sandbox: self._changed_since_s(sandbox) for sandbox in sandboxes}
             synced = _sync_sandboxes(changed_since_s, parents, self._fetched)
@@ -373,8 +385,8 @@ class SyncPort:
                 sync_tree(directory, self._changed_since_s(directory))
                 synced.append(directory)
         except (InvalidInput, OSError) as error:
-            return str(error)
-        return synced
+            return _Result(error=str(error))
+        return _Result(synced)
 
     def _changed_since_s(self, directory: Path) -> float:
         last = self._synced.get(directory)
@@ -385,14 +397,11 @@ class SyncPort:
         by_present_clock_s = time.time() - (time.monotonic() - last.monotonic_s)
         return min(last.wall_s, by_present_clock_s) - LONGEST_WRITE_S
 
-    def _answer(self, agent: Address, requests: Sequence[SyncFiles], began: _Moment, result: list[Path] | str) -> None:
-        error = result if isinstance(result, str) else ""
+    def _answer(self, agent: Address, requests: Sequence[SyncFiles], began: _Moment, result: _Result) -> None:
         for request in requests:
-            self._outlet.send(agent, FilesSynced(request.number, request.container_id, error))
-        if isinstance(result, str):
-            return
+            self._outlet.send(agent, FilesSynced(request.number, request.container_id, result.error, result.lacks_link))
 
-        for directory in result:
+        for directory in result.synced:
             self._synced.pop(directory, None)
             self._synced[directory] = began
         while len(self._synced) > MAX_REMEMBERED:

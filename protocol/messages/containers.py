@@ -726,6 +726,8 @@ class SyncFiles(Message, frozen=True):
     volumes: tuple[VolumeDirectory, ...] = ()
     wait_us: int = 0
     """How long the request may wait for others of its job, with which it then shares the work and any error."""
+    checks_link: bool = False
+    """Whether to see if the sandbox still has its link to the folder that the task hands on."""
 
 
 class SyncOutput(Message, frozen=True):
@@ -743,6 +745,8 @@ class FilesSynced(Message, frozen=True):
     number: int
     container_id: ContainerId
     error: str = ""
+    lacks_link: bool = False
+    """The answer to `checks_link`: the task has removed or replaced the link, so its files are not in the folder."""
 
 
 # -- between an agent and the port `templates` ----------------------------------------------------------------------

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 
 from tests.cluster.real_cluster import Cluster
 
@@ -70,3 +71,23 @@ def test_on_one_host_a_step_reads_the_very_file_of_the_step_before(cluster: Clus
 
     written, read = (tmp_path / "inodes").read_text().split()
     assert read == written
+
+
+def test_a_step_that_replaces_its_folder_fails_and_does_not_hand_on_an_empty_one(cluster: Cluster) -> None:
+    cluster.file("code").mkdir()
+    cluster.write_file("code/rows", "1")
+    steps = {
+        "remade": {"shell": "rm -rf out; mkdir out; echo 1 >out/rows"},
+        "removed": {"shell": "echo 1 >out/rows; rm -rf out"},
+        "relinked": {"shell": "ln -sfn . out", "workdir": "code"},
+        "kept": {"shell": "cp rows out", "workdir": "code"},
+        "beside": {"shell": "mkdir -p work/out; echo 1 >out/rows"},
+    }
+    groups = [{"name": name, "cpus": 0.1, "mem": 32, "hand_on": "out"} | keys for name, keys in steps.items()]
+    file = cluster.write_file("steps.json", json.dumps({"name": "steps", "task": groups}))
+
+    assert cluster.cli("wait", cluster.submit(str(file))).status == 1
+
+    assert "has removed or replaced `out`" in cluster.cli("show", "steps").out
+    states = {task["task_id"].partition(".")[0]: task["state"] for task in cluster.json("tasks", "steps", "--all")}
+    assert states == {name: "FINISHED" if name in ("kept", "beside") else "FAILED" for name in steps}

@@ -280,7 +280,8 @@ def name_for(job: FrameworkEntry, viewer: Viewer, cluster: ClusterState, service
 
 
 def _are_environments(cluster: ClusterState, job: FrameworkEntry, other: FrameworkEntry) -> bool:
-    """Whether the top-level roles of these jobs are two environments of one team: both have a service of one name."""
+    """Whether the top-level roles of these jobs are two environments of one team: both have a service or a cron job
+    of one name."""
     ending = ending_of(job.info.roles)
     other_ending = ending_of(other.info.roles)
     is_shared = "*" in (*job.info.roles, *other.info.roles)
@@ -288,11 +289,13 @@ def _are_environments(cluster: ClusterState, job: FrameworkEntry, other: Framewo
     if is_shared or ending == other_ending or team_of(job.info.principal) != team_of(other.info.principal):
         return False
 
-    def service_names(role_ending: str) -> set[str]:
-        ids = filter(cluster.services.__contains__, cluster.framework_index.with_ending(role_ending))
-        return {cluster.frameworks[framework_id].info.name for framework_id in ids}
+    def deployed_names(role_ending: str) -> set[str]:
+        entries = (
+            cluster.frameworks[framework_id] for framework_id in cluster.framework_index.with_ending(role_ending)
+        )
+        return {entry.info.name for entry in entries if entry.job and entry.job.properties.name_unique_in == "team"}
 
-    return not service_names(ending).isdisjoint(service_names(other_ending))
+    return not deployed_names(ending).isdisjoint(deployed_names(other_ending))
 
 
 def _endings(name: str) -> list[str]:

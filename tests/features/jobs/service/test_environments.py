@@ -27,6 +27,22 @@ def test_an_environment_does_not_use_the_service_of_another_for_want_of_its_own(
     assert instruct(scene.sim, job)["ready"] == running
 
 
+@pytest.mark.parametrize(("name", "finishes"), [("nightly", False), ("report", True)])
+def test_the_cron_job_of_an_environment_without_services_does_not_use_those_of_another(
+    name: str, finishes: bool
+) -> None:
+    scene = Scene()
+    scene.apply("db")
+    keys = {"schedule": "@yearly", "task": [{"name": "t", "command": ["true"], "env": {"DB": "{{ service.db.host }}"}}]}
+    submit(scene.sim, "cron", keys | {"name": "nightly", "role": scene.show("db")["spec"]["role"]})
+    job = submit(scene.sim, "cron", keys | {"name": name, "role": "staging"})
+    scene.sim.run(5)
+    instruct(scene.sim, job, "trigger")
+    scene.sim.run(20)
+
+    assert (instruct(scene.sim, job)["runs"][0]["outcome"] == "finished") == finishes
+
+
 @pytest.mark.parametrize(("between", "version"), [(WORKS, 1), (FAILS, 0)])
 def test_a_rollback_goes_back_one_deployment_although_that_has_never_run(between: list[str], version: int) -> None:
     scene = Scene()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from contextlib import suppress
 from datetime import date, datetime, timedelta
 from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
@@ -80,19 +81,28 @@ def await_backfill(cluster: Connection, cron_id: str, backfill: Backfill) -> Bac
     if not times:
         return backfill | {"unfinished": []}
 
+    #: The number of each run that was seen under way -> its time.
+    watched_s: dict[int, int] = {}
+    finished_s: set[int] = set()
     with activity("waiting for the backfill") as waiting:
         while True:
             job = jobs.instruct(cluster, cron_id, instructions.Show())
-            open_times = [run["scheduled"] for run in job["runs"] if not run["outcome"]] + [job["next"]]
-            left = times.keys() & map(_time_s, filter(None, open_times))
+            open_s = {run["run"]: _time_s(run["scheduled"]) for run in job["runs"] if not run["outcome"]}
+            watched_s |= open_s
+            finished = {run["run"] for run in job["runs"] if run["outcome"] == "finished"}
+            finished_s.update(watched_s[number] for number in finished & watched_s.keys())
+
+            left = times.keys() & {*open_s.values(), _time_s(job["next"]) if job["next"] else 0}
             if not left:
                 break
             waiting.text = f"waiting for the backfill: {len(left):,} of {len(times):,} times are left"
             time.sleep(POLL_INTERVAL_S)
 
-    # The history may be shorter than the backfill, so the job is asked which of the times have finished.
-    finished = jobs.instruct(cluster, cron_id, instructions.Backfill(min(times), max(times), dry_run=True))
-    finished_s = set(map(_time_s, finished["backfill"]["finished"]))
+    # The history may be shorter than the backfill, so the job is asked which of the times have finished. It knows that
+    # only of the times of its present schedule, and refuses the question if a new schedule has none or too many.
+    with suppress(InvalidInput):
+        answer = jobs.instruct(cluster, cron_id, instructions.Backfill(min(times), max(times), dry_run=True))
+        finished_s.update(map(_time_s, answer["backfill"]["finished"]))
     return backfill | {"unfinished": [text for time_s, text in sorted(times.items()) if time_s not in finished_s]}
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 from datetime import date, datetime
+from types import SimpleNamespace
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
 
+from mesos_actor.features.job_client.shell import backfills
 from mesos_actor.features.job_client.shell.backfills import span_s
 from mesos_actor.features.jobs import cron_runs
 from mesos_actor.features.jobs.cron import MAX_QUEUED_RUNS
@@ -20,8 +22,9 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.testing import SimCluster
+from tests.features.history.old_cluster import team_cluster, type_command
 from tests.features.jobs.cron_cluster import outage, outcomes, spec, started
-from tests.features.jobs.job_cluster import ask, instruct, rows
+from tests.features.jobs.job_cluster import ask, instruct, rows, submit
 
 DAY_S = 86_400
 NIGHTLY = "0 3 * * *"
@@ -224,3 +227,21 @@ def test_a_moment_is_read_in_the_zone_of_the_job(moment: Any, first: str, last: 
 def test_a_text_that_is_no_moment_is_refused(text: str) -> None:
     with pytest.raises(InvalidInput, match="is not a time"):
         span_s(text, datetime.now(ZoneInfo("UTC")))
+
+
+@pytest.mark.parametrize("schedule", ["0 5 * * *", "0 5 29 2 *", "* * * * *"])
+def test_a_wait_knows_the_times_that_finish_after_a_change_of_the_schedule(schedule: str, monkeypatch) -> None:
+    sim = team_cluster()
+    keys = spec(5, schedule=NIGHTLY, role="ads")
+    job = submit(sim, "cron", keys)
+    instruct(sim, job, "suspend")
+
+    def change_and_go_on(pause_s: float) -> None:
+        instruct(sim, job, "apply", spec=keys | {"schedule": schedule})
+        sim.run(pause_s)
+
+    monkeypatch.setattr(backfills, "time", SimpleNamespace(sleep=change_and_go_on))
+    typed = type_command(sim, "cron backfill c --since 2001-01-01 --until 2001-01-02 --wait")
+
+    assert outcomes(sim, job) == ["finished", "finished"]
+    assert typed.status == 0, typed.text

@@ -91,6 +91,9 @@ class JobFile:
                 rest = text.removeprefix(f"{kind}[{number}]").removeprefix(f" ({name})").lstrip(".: ")
                 if kind in ("task", "service") and isinstance(name, str):
                     text = f"{kind} {shown(name)}: {rest}"
+                inherited = _path_in(self.written.get("defaults"), rest) if kind == "task" else []
+                if len(inherited) > len(path) - 2:  # the group does not set that key itself
+                    path = ["defaults", *inherited]
             raise InvalidInput(f"{self.name}:{self._line(path)}: {text.removeprefix(': ')}") from None
 
     def _line(self, path: list[Any]) -> int:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from mesos_actor import InvalidInput
 from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
+from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import MAX_HANDED_FOLDERS, batch_spec
 from mesos_actor.protocol import releases
@@ -63,6 +66,22 @@ def test_a_file_among_the_defaults_is_sent_for_each_group(tmp_path, monkeypatch)
 def test_a_mistake_is_refused_with_its_cause(data, text) -> None:
     with pytest.raises(InvalidInput, match=text):
         batch_spec(data)
+
+
+@pytest.mark.parametrize(
+    ("default", "own", "line"),
+    [("mem = 'x1'", "", 3), ("uris = ['no-such-file']", "", 3), ("mem = 64", "mem = 'x1'", 7)],
+)
+def test_a_mistake_has_the_line_on_which_its_key_is_written(default: str, own: str, line: int) -> None:
+    text = f"name = 'b'\n[defaults]\n{default}\n[[task]]\nname = 't'\nshell = 'x'\n{own}"
+
+    def read() -> None:
+        source = JobFile(Path("b.toml"), text)
+        with source.located():
+            batch_spec(source.data)
+
+    with pytest.raises(InvalidInput, match=f"^b.toml:{line}: "):
+        read()
 
 
 def test_files_between_steps_wait_for_the_end_of_an_upgrade() -> None:

@@ -26,7 +26,8 @@ def test_a_groups_own_keys_replace_the_defaults_and_tables_are_merged() -> None:
 
     first, second = batch_spec(data).task
 
-    assert [first.retries, second.retries] == [2, 0]
+    assert first.retries == 2
+    assert second.retries == 0
     assert first.env == {"A": "1", "B": "1"}
     assert second.env == {"A": "1", "B": "2"}
     assert not first.command

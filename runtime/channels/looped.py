@@ -8,6 +8,8 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
 
+from msgspec.structs import replace
+
 from mesos_actor.protocol.ids import Address, Node, OperationId, Principal, node_of
 from mesos_actor.protocol.known_masters import KnownMasters
 from mesos_actor.protocol.messages.base import Message
@@ -66,6 +68,8 @@ TICK_S = 1.0
 """The step in which a timeout is counted, so that a blocked loop, as under `logs | less`, is not blamed on the peer."""
 MAX_TICKS = 5
 """The most steps of one timeout. A long one has longer steps, since thousands of held reads may be counting."""
+TURN_MS = 250
+"""How long a read is held while hosts have to take turns for the links."""
 
 
 class LoopedChannel:
@@ -123,6 +127,8 @@ class LoopedChannel:
 
         node = node_of(to)
         async with nullcontext() if isinstance(message, OF_SESSIONS) else self._slot_for_link(node, message):
+            if isinstance(message, ReadFile) and message.wait_ms > TURN_MS and self._free_links.locked():
+                message = replace(message, wait_ms=TURN_MS)
             self._transport.connect(node)
             return await self._answers.ask(to, message, operation_id, timeout_s)
 

@@ -6,9 +6,13 @@ import contextlib
 import ctypes
 import os
 import struct
+from pathlib import Path
 
 MODIFY = 0x2
+ATTRIB = 0x4
+"""Also reports that the file has lost a name."""
 CLOSE_WRITE = 0x8
+MOVE_SELF = 0x800
 ONE_SHOT = 0x8000_0000
 """The watch ends with its first event."""
 OVERFLOW = -1
@@ -17,6 +21,8 @@ READ_BYTES = 65_536
 """The size of one read of the descriptor."""
 MAX_READS = 64
 """The most reads of the descriptor in one call. It stays readable if more events are queued."""
+OLD_MAX_WATCHES = 8_192
+"""The default of fs.inotify.max_user_watches before Linux 5.11, and its least default since."""
 
 _HEADER = struct.Struct("iIII")
 """struct inotify_event. Events of a watched file carry no name."""
@@ -54,6 +60,14 @@ class Inotify:
             for _ in range(MAX_READS):
                 changed.update(event[0] for event in _HEADER.iter_unpack(os.read(self._descriptor, READ_BYTES)))
         return changed
+
+
+def max_user_watches() -> int:
+    """Return how many watches all processes of one Unix user can have together."""
+    try:
+        return int(Path("/proc/sys/fs/inotify/max_user_watches").read_text())
+    except OSError:  # a container may hide it
+        return OLD_MAX_WATCHES
 
 
 def _checked(result: int) -> int:

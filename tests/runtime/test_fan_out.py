@@ -10,6 +10,7 @@ import pytest
 
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.clients import QueryResult
+from mesos_actor.transport.descriptors import PER_LINK
 from mesos_actor.transport.zmq import ZmqTransport
 
 pytestmark = pytest.mark.slow
@@ -18,6 +19,7 @@ CLIENT = """
 import asyncio, resource, sys, time
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.clients import Query
+from mesos_actor.protocol.messages.containers import ReadFile
 from mesos_actor.protocol.messages.exec_sessions import ReadExec
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.fan_out import fan_out
@@ -29,6 +31,8 @@ async def main():
     async with Client(["tcp://127.0.0.1:1/master"], None) as client:
         async def ask(number):
             request = ReadExec(new_id(), "s", 0) if kind == "session" else Query(new_id(), "usage")
+            if kind == "held":
+                request = ReadFile("c", "f", "stdout", 0, 1, new_id(), wait_ms=30_000)
             if kind == "blocked" and number == 0:
                 asyncio.get_running_loop().call_soon(time.sleep, 4.1)
             host = f"tcp://127.0.1.{1 + number % 150}:{port}/agent"
@@ -52,8 +56,24 @@ asyncio.run(main())
     ],
 )
 def test_a_local_limit_is_never_blamed_on_a_host(kind: str, hard_limit: int, said: str) -> None:
+    assert said in ask_hosts(kind, hard_limit, [])
+
+
+def test_no_silent_host_keeps_a_link_for_long_while_others_wait_for_one() -> None:
+    reads: list[Any] = []
+    assert "300 answers" in ask_hosts("held", 256, reads)
+
+    # Only as many hosts as there are links come before the first that waits, and after the last.
+    long_waits = sum(read.wait_ms > 1_000 for read in reads)
+    assert 0 < long_waits <= 2 * 2 * (256 // PER_LINK)
+
+
+def ask_hosts(kind: str, hard_limit: int, requests: list[Any]) -> str:
+    """Return what the client prints, and append its requests to the list."""
+
     async def serve() -> str:
         def answer(actor: str, sender: Address, _principal: str, cause: str, message: Any) -> None:
+            requests.append(message)
             hosts.send(sender, actor, cause, QueryResult(message.operation_id, (), ""))
             hosts.flush()
 
@@ -67,4 +87,4 @@ def test_a_local_limit_is_never_blamed_on_a_host(kind: str, hard_limit: int, sai
         finally:
             hosts.close()
 
-    assert said in asyncio.run(serve())
+    return asyncio.run(serve())

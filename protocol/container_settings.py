@@ -20,7 +20,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     from 1 to 256 MiB (Kubernetes: containerLogMaxSize, 10 MiB)."""
     output_files: int = 5
     """Files kept per stream, including the current one (Kubernetes: containerLogMaxFiles, 5)."""
-    images_max_bytes: int = 20 << 30
+    images_max_bytes: int = 100 << 30
     """Disk limit for all unpacked images. Above the limit, or above a quarter of the file system, unused images are
     removed, least recently used first; images in use stay. A single image above the limit is
     refused. (Mesos: --image_gc_config)"""

@@ -137,6 +137,8 @@ PYTHON_UNBUFFERED = "PYTHONUNBUFFERED"
 at once, and outlives a kill. Slurm's jobs do not get it.
 """
 
+GPU_ORDER = {"CUDA_DEVICE_ORDER": "PCI_BUS_ID"}
+"""The variable that makes CUDA number the cards as the agent does. By itself it would count the fastest first."""
 VISIBLE_GPUS = ("CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ZE_AFFINITY_MASK")
 """The variables that list the task's GPUs. ROCR_VISIBLE_DEVICES is left out: it renumbers the devices before HIP
 applies these.

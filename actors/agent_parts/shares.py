@@ -55,7 +55,7 @@ def with_share(
     }
     if settings.resources.scalar("gpus"):
         names = (workload.present_gpus.get(name, name) for name in entry.gpus)
-        visible = dict.fromkeys(environment.VISIBLE_GPUS, ",".join(names))
+        visible = dict.fromkeys(environment.VISIBLE_GPUS, ",".join(names)) | environment.GPU_ORDER
         defaults |= visible
         if entry.gpus and isinstance(entry, TaskRun):  # the submitter's own value would name another task's GPUs
             launch = replace(launch, env=launch.env | visible)

@@ -53,8 +53,9 @@ class SlurmTable(ProviderTable, frozen=True):
     def location(self) -> str:
         return self.ssh
 
-    def has_option(self, *prefixes: str) -> bool:
-        return any(option.startswith(prefixes) for option in self.options)
+    def values_of(self, *names: str) -> list[str]:
+        """The values of the options that have one of these whole names."""
+        return [value for name, _, value in (option.partition("=") for option in self.options) if name in names]
 
     def check(self, file: PoolFile) -> None:
         if not duration_ms(file.lifetime, "lifetime"):

@@ -65,7 +65,7 @@ class UnpackLimits(msgspec.Struct, frozen=True):
     """The limits for unpacking one layer of an image. A layer that exceeds any of them is rejected."""
 
     max_bytes: int = 16 << 30
-    """Unpacked size (pipeline/fetch.py has the same limit for a sandbox)."""
+    """Unpacked size. A store puts the operator's `images_max_bytes` here."""
     max_entries: int = 1_000_000
     max_depth: int = 100
     """Directory depth."""

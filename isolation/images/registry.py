@@ -28,6 +28,7 @@ import urllib3
 from msgspec.structs import replace
 
 from mesos_actor.isolation.images.blob import digest_of, verified
+from mesos_actor.isolation.images.challenges import parse_challenges
 from mesos_actor.isolation.images.errors import ImageDenied, ImageError, from_os_error
 from mesos_actor.isolation.images.logins import Login, login_advice
 from mesos_actor.isolation.images.manifest import (
@@ -81,7 +82,6 @@ MAX_TOKEN_BYTES = 1 << 20
 LOOPBACK = ("localhost", "127.0.0.1", "[::1]")
 """Hosts that need no TLS, as in Docker."""
 
-_PARAMETER = re.compile(r'\b(\w+)=(?:"([^"]*)"|([^\s,"]+))').finditer
 _NO_TLS = re.compile("WRONG_VERSION_NUMBER|record layer failure").search
 """A pattern for OpenSSL's errors about an answer in plain HTTP."""
 _ACCEPT = ", ".join((*MANIFESTS, *INDEXES))
@@ -348,17 +348,17 @@ class RegistrySource:
 
     def _authorize(self, challenge: str) -> str:
         """Answer the challenge and return the Authorization header for further requests. Raises ImageError."""
-        scheme, _, rest = challenge.partition(" ")
+        offered = parse_challenges(challenge)
         basic = ""
         if login := self._login:
             basic = "Basic " + base64.b64encode(f"{login.user}:{login.password}".encode()).decode()
-        if scheme.lower() == "basic":
+        if "basic" in offered and "bearer" not in offered:
             if not basic:
                 raise ImageDenied(f"{self._what}: {self._host} wants a user and a password; {login_advice(None)}", 401)
             return basic
-        parameters = {match[1].lower(): match[2] or match[3] or "" for match in _PARAMETER(rest[:10_000])}
+        parameters = offered.get("bearer", {})
         realm = urlsplit(parameters.get("realm", ""))
-        if scheme.lower() != "bearer" or realm.scheme not in ("https", "http") or not realm.netloc:
+        if realm.scheme not in ("https", "http") or not realm.netloc:
             raise ImageError(f"{self._what}: {self._host} wants an unknown kind of login: {challenge[:200]!r}")
         # A registry on loopback needs no consent for plain HTTP, so it must not lead the login onto a network.
         is_allowed = self._reference.registry in self._options.insecure or realm.netloc in self._options.insecure

@@ -60,7 +60,7 @@ from mesos_actor.protocol.validation.image_reference import parse_image_referenc
 from mesos_actor.runtime.storage.checksummed import Unusable, seal, unseal
 from mesos_actor.runtime.store import sync_directory
 
-IMAGES_MAX_BYTES = 20 << 30
+IMAGES_MAX_BYTES = 100 << 30
 """The total size of images above which unused ones are evicted, least recently used first.
 (AgentSettings.images_max_bytes)
 """
@@ -116,8 +116,6 @@ def fair_level(sizes_bytes: Iterable[int], max_bytes: int) -> int:
     return left_bytes // len(sizes) if sizes else max_bytes
 
 
-MAX_IMAGE_BYTES = 64 << 30
-"""Maximum unpacked size of one image."""
 LAYERS_AT_A_TIME = 3
 """The most layers that one pull from a registry fetches at a time, as in Docker."""
 MAX_REFUSALS = 100
@@ -170,7 +168,7 @@ class ImageStore:
         self,
         root: Path,
         limits: UnpackLimits | None = None,
-        max_image_bytes: int = MAX_IMAGE_BYTES,
+        max_image_bytes: int = IMAGES_MAX_BYTES,
         unpack: Unpack = unpack_here,
         left_out: Callable[[str, Mapping[str, int]], None] | None = None,
     ) -> None:
@@ -179,8 +177,7 @@ class ImageStore:
         self._left_out = left_out
         self._unpack_layer = unpack
         self._root = root.absolute()
-        limits = limits or UnpackLimits()
-        self._limits = msgspec.structs.replace(limits, max_bytes=min(limits.max_bytes, max_image_bytes))
+        self._limits = msgspec.structs.replace(limits or UnpackLimits(), max_bytes=max_image_bytes)
         self._max_image_bytes = max_image_bytes
         self._claims = Claims()
         #: Why the latest images that were too large were refused, by reference and layers.

@@ -87,7 +87,7 @@ def download(
 
 
 def _save(response: urllib3.BaseHTTPResponse, file: IO[bytes], max_bytes: int, spare_bytes: int) -> None:
-    if not 200 <= response.status < 300:
+    if response.status != 200:  # the body of another 2xx is not the file, or not all of it
         kind = SourceAway if response.status in TEMPORARY_STATUSES else FetchError
         raise kind(f"the server answered {response.status} {http.client.responses.get(response.status, '')}")
 

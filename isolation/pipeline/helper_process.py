@@ -40,8 +40,10 @@ COPIES_OF_DOWNLOAD = 2
 """How often a download is on the disk for a moment: as it has arrived, and in the sandbox."""
 MAX_FETCHED_BYTES = 16 << 30
 """The most bytes that are fetched into one sandbox, whatever the task's `disk`."""
-TEMPORARY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
-"""The HTTP statuses that mean a temporary error (SourceAway)."""
+TEMPORARY_STATUSES = frozenset({202, 408, 429, *range(500, 600)}) - {501, 505}
+"""The HTTP statuses that mean "not now" (SourceAway). By RFC 9110, 202 says that the work is not done yet, and an
+unknown 5xx counts as 500. Only 501 and 505 blame the request.
+"""
 _PACKAGES = ("msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18

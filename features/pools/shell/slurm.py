@@ -34,15 +34,22 @@ class SlurmProvider:
     def launch(self, host: str, script: str) -> None:
         amounts = {name: math.ceil(milli / MILLI) for name, milli in self._facts.resources.scalars().items()}
         defaults = ["--chdir=/", "--output=/dev/null", f"--cpus-per-task={amounts['cpus']}"]
-        if not self._table.has_option("--mem"):
+        if not self._table.values_of("--mem", "--mem-per-cpu", "--mem-per-gpu"):
             defaults.append(f"--mem={amounts['mem'] + AGENT_MEM_MB}M")
-        if amounts.get("gpus") and not self._table.has_option("--gpus", "--gres"):
-            defaults.append(f"--gres=gpu:{amounts['gpus']}")
+        defaults += self._gpu_options(amounts.get("gpus", 0))
 
         # A requeued job could not join, because its invitation is spent.
         minutes = math.ceil(self._facts.lifetime_s / 60)
         fixed = [f"--job-name={host}{self._suffix}", "--nodes=1", "--ntasks=1", f"--time={minutes}", "--no-requeue"]
         self._run("sbatch", *defaults, *self._table.options, *fixed, stdin=script)
+
+    def _gpu_options(self, gpus: int) -> list[str]:
+        """Return what asks for the host's GPUs, unless the pool's own options do. `--gres` names other things too."""
+        generic = [item.partition(":")[0] for value in self._table.values_of("--gres") for item in value.split(",")]
+        counts = self._table.values_of("--gpus", "--gpus-per-node", "--gpus-per-socket", "--gpus-per-task")
+        if not gpus or counts or {"gpu", "gres/gpu"}.intersection(generic):
+            return []
+        return [f"--gpus-per-node={gpus}" if generic else f"--gres=gpu:{gpus}"]  # a later --gres would replace ours
 
     def list_hosts(self) -> set[str]:
         return set(self._list_jobs().values())

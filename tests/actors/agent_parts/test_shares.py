@@ -65,6 +65,12 @@ def test_a_gpu_has_one_holder_also_across_a_restart(environ: dict[str, str], nam
     assert told(bench, command("d", resources=GPU))[CUDA] == third[CUDA]
 
 
+def test_cuda_numbers_the_cards_as_the_agent_does_whatever_the_submitter_has_set() -> None:
+    task = command("t", resources=GPU, command=Command(("true",), env={"CUDA_DEVICE_ORDER": "FASTEST_FIRST"}))
+
+    assert told(agent({}), task)["CUDA_DEVICE_ORDER"] == "PCI_BUS_ID"
+
+
 def test_an_agent_cannot_declare_more_gpus_than_it_sees() -> None:
     with pytest.raises(ConfigError, match=f"gpus is 3, but {CUDA} names 1"):
         agent({CUDA: "2"})

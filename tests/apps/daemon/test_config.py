@@ -273,7 +273,7 @@ def test_sizes_may_carry_a_unit(value: object, size_bytes: int) -> None:
     config = load({"agent.images_max_bytes": value})
 
     assert config.agent_settings().images_max_bytes == size_bytes
-    assert load().agent_settings().images_max_bytes == 20 << 30
+    assert load().agent_settings().images_max_bytes == 100 << 30
 
 
 def test_some_limits_may_be_zero() -> None:

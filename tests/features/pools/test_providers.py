@@ -72,6 +72,28 @@ def test_slurm_gets_one_job_for_a_host_and_cancels_no_other(
     )
 
 
+@pytest.mark.parametrize(
+    ("option", "added"),
+    [
+        ("--gres=lscratch:100", ["--mem=1152M", "--gpus-per-node=2"]),
+        ("--gres=lscratch:100,gpu:a100:2", ["--mem=1152M"]),
+        ("--gres-flags=enforce-binding", ["--mem=1152M", "--gres=gpu:2"]),
+        ("--gpus-per-task=2", ["--mem=1152M"]),
+        ("--mem-bind=local", ["--mem=1152M", "--gres=gpu:2"]),
+        ("--mem-per-cpu=1G", ["--gres=gpu:2"]),
+    ],
+)
+def test_slurm_is_asked_for_all_that_the_pools_options_leave_open(tmp_path, monkeypatch, option, added) -> None:
+    (tmp_path / "sbatch").write_text(f'#!/bin/sh\ncat >/dev/null; echo "$@" >{tmp_path}/got\n')
+    (tmp_path / "sbatch").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+
+    provider(slurm={"options": [option]}).launch("a", "script")
+
+    words = (tmp_path / "got").read_text().split()
+    assert words[3 : words.index(option)] == added
+
+
 def ec2_client() -> Any:
     from mesos_actor.features.pools.shell.ec2 import make_client  # boto3 would slow every worker's collection
 

@@ -24,7 +24,7 @@ from mesos_actor.isolation.pipeline.command import CommandError
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
 from mesos_actor.isolation.spawn_errors import SpawnError
-from mesos_actor.protocol.environment import VISIBLE_GPUS
+from mesos_actor.protocol.environment import GPU_ORDER, VISIBLE_GPUS
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -233,7 +233,9 @@ def test_gpus_come_with_nodes_rules_and_a_name(kernel: Recorder, tmp_path: Path)
     assert isolator.prepare(launch(A), "/box") == Contribution()
     assert kernel.attached["/cgroup/a"] == (*DEFAULT_RULES, FUSE_RULE)
     contribution = isolator.prepare(launch(B, 2), "/box")
-    assert contribution.env == {GPU_VARIABLE: "0000:00:00.0,0000:01:00.0"} | dict.fromkeys(VISIBLE_GPUS, "0,1")
+    assert (
+        contribution.env == {GPU_VARIABLE: "0000:00:00.0,0000:01:00.0"} | dict.fromkeys(VISIBLE_GPUS, "0,1") | GPU_ORDER
+    )
     assert [node[0] for node in contribution.confine["devices"]] == [
         "/dev/dri/card0",
         "/dev/kfd",
@@ -259,7 +261,10 @@ def test_only_the_gpus_of_ended_containers_are_freed(kernel: Recorder, tmp_path:
     assert after.recover((B,)) == [A]
     after.cleanup(A)
     after.cleanup(A)
-    assert after.prepare(launch(A, 1), "/box").env == {GPU_VARIABLE: "0000:00:00.0"} | dict.fromkeys(VISIBLE_GPUS, "0")
+    assert (
+        after.prepare(launch(A, 1), "/box").env
+        == {GPU_VARIABLE: "0000:00:00.0"} | dict.fromkeys(VISIBLE_GPUS, "0") | GPU_ORDER
+    )
     with pytest.raises(IsolatorError, match=r"gpus: 2 GPUs wanted, 1 of 2 can be had$"):
         after.prepare(launch(A, 2), "/box")
     assert kernel.logged == []

@@ -17,10 +17,11 @@ import pytest
 from urllib3.exceptions import SSLError
 
 from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
+from mesos_actor.isolation.images.challenges import _PARAMETER
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.logins import Login
 from mesos_actor.isolation.images.manifest import decoded
-from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, look_up_image
+from mesos_actor.isolation.images.registry import RegistryOptions, RegistrySource, look_up_image
 from mesos_actor.isolation.images.store import ImageStore, StoredImage, provide
 from mesos_actor.isolation.pipeline import fetch_context
 from mesos_actor.protocol.messages.values import ContainerSpec
@@ -163,7 +164,7 @@ def test_layer_that_always_breaks_off_at_the_same_byte_fails(pull: Pull, registr
 
 
 def test_busy_registry_is_asked_again(pull: Pull, registry: Registry) -> None:
-    busy = iter([503, 429] * 10)
+    busy = iter([503, 429, 522, 429] * 5)
 
     def fault(handler: Any, path: str) -> bool:
         status = next(busy, None)

@@ -221,6 +221,13 @@ def test_what_is_left_out_is_told_once(tmp_path: Path) -> None:
     assert told == [("app", {"device nodes": 2})]
 
 
+def test_the_operators_bound_on_an_image_is_the_only_one_on_its_layers(tmp_path: Path) -> None:
+    store = ImageStore(tmp_path / "store", UnpackLimits(max_bytes=1))
+    store.open()
+
+    assert store.add(MemorySource(BASE), "app").image_id
+
+
 def test_image_past_its_bound_is_refused(tmp_path: Path) -> None:
     store = ImageStore(tmp_path / "store", max_image_bytes=20_000)
     store.open()

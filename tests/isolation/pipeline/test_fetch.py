@@ -194,6 +194,11 @@ def test_mesos_uris_keep_an_archive_and_accept_other_files(server: Server, tmp_p
     [
         (b"404 X\r\n\r\n", "404 Not Found", False),
         (b"503 X\r\n\r\n", "503 Service", True),
+        (b"522 X\r\n\r\n", "522", True),
+        (b"501 X\r\n\r\n", "501 Not Implemented", False),
+        (b"202 X\r\n\r\n", "202 Accepted", True),
+        (b"204 X\r\n\r\n", "204 No Content", False),
+        (b"206 X\r\n\r\npart", "206 Partial", False),
         (b"200 OK\r\nContent-Length: 9\r\n\r\n123", "6 bytes before the end", True),
         (OK + b"x" * 11, "more than the 10 bytes", False),
         (b"302 X\r\nLocation: ftp://127.0.0.1/a\r\n\r\n", "less secure protocol", False),

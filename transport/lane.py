@@ -26,7 +26,7 @@ from mesos_actor.transport.descriptors import reserved
 from mesos_actor.transport.routing.own_host import bracketed, every_interface, listening_at
 from mesos_actor.transport.routing.routes import Bridge, Route, Routes, split
 from mesos_actor.transport.zap import ZAP_ADDRESS
-from mesos_actor.transport.zmq_context import close_context
+from mesos_actor.transport.zmq_context import close_context, new_context
 from mesos_actor.transport.zmq_links import is_dialable
 from mesos_actor.transport.zmq_sockets import (
     FRAMING_BYTES,
@@ -186,7 +186,7 @@ class LaneListener:
         self._max_frame_bytes = max_frame_bytes
         self._on_frame = on_frame
         self._peer = b""
-        self._context: Context = zmq.Context()
+        self._context: Context = new_context()
         # ZeroMQ admits every key while no ZAP handler is bound, so the handler comes first.
         handler = self._context.socket(zmq.REP)
         handler.bind(ZAP_ADDRESS)
@@ -407,7 +407,7 @@ class LaneDialer:
         return ""
 
     def _socket(self, key: bytes, secret: bytes) -> Socket:
-        self._context = self._context or zmq.Context()
+        self._context = self._context or new_context()
         with contextlib.ExitStack() as on_error:
             dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, self._max_queued_frames))
             dealer.curve_serverkey = key

@@ -59,7 +59,7 @@ from mesos_actor.transport.settings import LISTENER_INTERVALS, TransportSettings
 from mesos_actor.transport.tcp_progress import TcpProgress, read_progress
 from mesos_actor.transport.transport import Deliver, LinkLost
 from mesos_actor.transport.zap import Authenticator, Report, read_user_id
-from mesos_actor.transport.zmq_context import close_context
+from mesos_actor.transport.zmq_context import close_context, new_context
 from mesos_actor.transport.zmq_links import (
     DOES_NOT_READ,
     FRAME_TOO_FULL,
@@ -180,7 +180,7 @@ class ZmqTransport:
         self.backlog_us = self._receiver.backlog_us
         self.user_backlog = self._receiver.user_backlog
         self.deliver_waiting = self._receiver.deliver_waiting
-        self._context: Context = zmq.Context()
+        self._context: Context = new_context()
         self._context.set(_ZERO_COPY_RECV, 0)  # else a frame of a few bytes can keep a whole receive buffer
         # A DEALER, its monitor, and the monitor's other end.
         self._context.set(zmq.MAX_SOCKETS, 3 * settings.max_dialled + 64)

@@ -1,13 +1,29 @@
-"""Ends a ZeroMQ context within a bounded time."""
+"""Makes ZeroMQ contexts whose end takes a bounded time."""
 
 from __future__ import annotations
 
+import sys
 import threading
+import warnings
+from collections.abc import Callable
 
 import zmq
 
 CLOSE_LIMIT_S = 5.0
 """How long ZeroMQ may take beyond the linger of its sockets."""
+
+
+class _Context(zmq.Context[zmq.Socket[bytes]]):
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # A Ctrl-C can leave a context unclosed. The collector then hides its sockets from `destroy`, which would wait
+        # for them for ever, in whatever thread happens to collect.
+        if not (self.closed or is_finalizing()):
+            warnings.warn("unclosed ZeroMQ context", ResourceWarning, stacklevel=2, source=self)
+
+
+def new_context() -> zmq.Context[zmq.Socket[bytes]]:
+    """Return a context that only `close_context` ends, and never the garbage collector."""
+    return _Context()
 
 
 def close_context(context: zmq.Context[zmq.Socket[bytes]], linger_ms: int = 0) -> None:

@@ -27,7 +27,7 @@ from mesos_actor.runtime.channels import Channel, Report, UnansweredRequests
 from mesos_actor.transport.codec import MAX_FRAME_BYTES, Batch, read_frame
 from mesos_actor.transport.key_ring import KeyRing
 from mesos_actor.transport.security import Keys
-from mesos_actor.transport.zmq_context import close_context
+from mesos_actor.transport.zmq_context import close_context, new_context
 
 if TYPE_CHECKING:
     import asyncio
@@ -117,7 +117,8 @@ class BlockingChannel:
         self._ring: KeyRing | None = None
         if keys is not None:
             self._ring = KeyRing(keys, lambda error: self._report("keys_unusable", {"error": str(error)}))
-        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        #: Made for the first link.
+        self._context: zmq.Context[zmq.Socket[bytes]] | None = None
         self._links: dict[Node, _Link] = {}
         self._unanswered = UnansweredRequests()
         self._list_changes = 0
@@ -131,8 +132,7 @@ class BlockingChannel:
     def run(self, work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
         """Return the result of a coroutine that needs an asyncio loop. It gets the full transport, which then also
         carries the later requests."""
-        self._full = self._full or self._hand_over()
-        runner, channel = self._full
+        runner, channel = self._full or self._hand_over()
         return runner.run(work(channel), context=copy_context())
 
     def park(self) -> bool:
@@ -168,7 +168,14 @@ class BlockingChannel:
             with self._full[0] as runner:
                 runner.run(self._full[1].close())
         else:
-            close_context(self._context)
+            self._close_links()
+
+    def _close_links(self) -> None:
+        # Forget the context first. After a Ctrl-C its closing goes on, and a second one can abort the process.
+        context = self._context
+        self._context = None
+        if context is not None:
+            close_context(context)
 
     async def sleep(self, seconds: float) -> None:
         if self._full:
@@ -202,11 +209,12 @@ class BlockingChannel:
 
         from mesos_actor.runtime.channels.looped import LoopedChannel
 
-        close_context(self._context)
+        self._close_links()
         runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)  # not the thread's loop: threads take turns
         channel = LoopedChannel(self.masters, self.keys, self._report)
+        self._full = runner, channel  # first, so that `close` finds it after a Ctrl-C
         runner.run(channel.open())
-        return runner, channel
+        return self._full
 
     def _ask_directly(self, to: Address, message: Message, asked: OperationId, deadline_s: float) -> Message | None:
         node = node_of(to)
@@ -220,6 +228,7 @@ class BlockingChannel:
             return pending.answer
 
         if (link := self._links.get(node)) is None:
+            self._context = self._context or new_context()
             link = self._links[node] = _Link(self._context, node, self._ring)
             batch.add("masters", "masters", "", WatchMasters())
         if to_send is not None:

@@ -58,10 +58,13 @@ class _Pool:
                 return None
             self._idle.remove(found)
 
-        if found.left_s() > 0 and found.channel.is_intact():
-            return found.channel
-        _close(found.channel)
-        return None
+        is_intact = False
+        try:
+            is_intact = found.left_s() > 0 and found.channel.is_intact()
+        finally:
+            if not is_intact:
+                _close(found.channel)
+        return found.channel if is_intact else None
 
     def put(self, destination: _Destination, channel: BlockingChannel) -> None:
         """Keep a channel, or close it if that is not possible."""
@@ -90,8 +93,9 @@ class _Pool:
             return True
         reaper = threading.Thread(target=self._reap, name="mesos-actor-idle", daemon=True)
         # The thread inherits the mask. It must not take a signal that the program blocks later in order to wait for it.
-        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         try:
+            signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # it may raise for an earlier Ctrl-C
             reaper.start()
             self._reaper = reaper
         except RuntimeError:  # the interpreter is exiting, or the limit on processes is reached

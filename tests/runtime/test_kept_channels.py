@@ -191,3 +191,35 @@ def test_a_child_shares_no_connection_with_its_parent(master: Master, way: str) 
 
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 1
     assert connection_number(master.connection, way) == 2
+
+
+def test_ctrl_c_while_links_close_does_not_close_them_twice(master: Master, monkeypatch: pytest.MonkeyPatch) -> None:
+    closed = []
+
+    def close_and_interrupt(context: Any) -> None:
+        closed.append(context)
+        context.destroy(0)
+        raise KeyboardInterrupt
+
+    assert connection_number(master.connection, "ask") == 0
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(blocking, "close_context", close_and_interrupt)
+        connection_number(master.connection, "call")
+
+    assert len(closed) == 1
+    assert connection_number(master.connection, "call") == 1
+
+
+def test_ctrl_c_while_a_kept_channel_is_checked_closes_it(master: Master, monkeypatch: pytest.MonkeyPatch) -> None:
+    interrupted = []
+
+    def interrupt(channel: blocking.BlockingChannel) -> bool:
+        interrupted.append(channel)  # as a notebook keeps the traceback
+        raise KeyboardInterrupt
+
+    assert connection_number(master.connection) == 0
+    monkeypatch.setattr(blocking.BlockingChannel, "is_intact", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        connection_number(master.connection)
+
+    wait_until(lambda: master.peers[0] in master.lost)

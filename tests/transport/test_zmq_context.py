@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import threading
 from unittest.mock import Mock
 
@@ -34,3 +36,23 @@ def test_a_context_that_hangs_is_left_behind(monkeypatch: pytest.MonkeyPatch, ca
     may_end.set()
 
     assert "ZeroMQ has not closed" in caplog.text
+
+
+ABANDON = """
+import gc, zmq
+from mesos_actor.transport.zmq_context import new_context
+
+context = new_context()
+circle = [context.socket(zmq.DEALER)]
+circle.append(circle)
+del context, circle
+gc.collect()
+print("collected")
+"""
+
+
+@pytest.mark.slow
+def test_collecting_an_abandoned_context_with_a_socket_does_not_hang() -> None:
+    done = subprocess.run([sys.executable, "-c", ABANDON], capture_output=True, text=True, timeout=PATIENCE_S)
+
+    assert done.stdout == "collected\n"

@@ -6,7 +6,8 @@ Both ends follow the same rules:
 - Frames are numbered from 1. The sender keeps each until it is acknowledged.
 - A connection begins with an acknowledgement, which all kept frames follow again.
 - The receiver takes only the frame with the next number.
-- CLOSE has no number, so that a process can end a link whose state has died with `srun`.
+- CLOSE has no number, so that a process can end a link whose state has died with `srun`. It is the last frame of
+  its connection.
 
 Consecutive releases meet here, so kinds may only be added. A receiver skips those that it does not know.
 """
@@ -50,6 +51,18 @@ class Kind(IntEnum):
     EXIT = 10
     """The command's status as a shell has it. The last frame."""
 
+    # Between the step server and a bridge that serves one keeper after another. They have no number.
+    ATTACH = 11
+    """The name of the next keeper. It follows DETACHED."""
+    DETACHED = 12
+    """The keeper has hung up after CLOSE."""
+
+    # From the step server to `srun`.
+    READY = 13
+    """The step's nodes are known. `srun` answers with READY once it passes signals on."""
+    FAILURE = 14
+    """The text of an error, in place of EXIT."""
+
 
 class Frame(NamedTuple):
     """One numbered message between `srun` and a keeper."""
@@ -61,6 +74,26 @@ class Frame(NamedTuple):
     def encode(self) -> bytes:
         """Return the frame's bytes, as they are sent."""
         return _HEADER.pack(self.kind, self.number, len(self.data)) + self.data
+
+
+class FrameDecoder:
+    """Cuts a stream of bytes into frames."""
+
+    def __init__(self) -> None:
+        self._incoming = bytearray()
+
+    def feed(self, data: bytes) -> list[Frame]:
+        """Return the frames that these bytes complete."""
+        self._incoming += data
+        frames = []
+        while len(self._incoming) >= _HEADER.size:
+            kind, number, length = _HEADER.unpack_from(self._incoming)
+            end = _HEADER.size + length
+            if len(self._incoming) < end:
+                break
+            frames.append(Frame(kind, bytes(self._incoming[_HEADER.size : end]), number))
+            del self._incoming[:end]
+        return frames
 
 
 class Start(NamedTuple):
@@ -90,8 +123,9 @@ class Link:
         # These belong to the present connection.
         self._unsent: deque[Frame] = deque()
         self._outgoing = bytearray()
-        self._incoming = bytearray()
+        self._decoder = FrameDecoder()
         self._owes_acknowledgement = True
+        self._has_sent_close = False
 
     @property
     def is_full(self) -> bool:
@@ -113,7 +147,8 @@ class Link:
 
     def reconnect(self) -> None:
         """Forget the last connection."""
-        self._incoming.clear()
+        self._decoder = FrameDecoder()
+        self._has_sent_close = False
         self._outgoing.clear()
         self._owes_acknowledgement = True
         self._unsent = self._unacknowledged.copy()
@@ -122,11 +157,13 @@ class Link:
 
     def pop_output(self, max_bytes: int) -> bytes:
         """Return the next bytes to write, if there are any."""
-        if self._owes_acknowledgement:
+        if self._owes_acknowledgement and not self._has_sent_close:
             self._owes_acknowledgement = False
             self._outgoing += Frame(Kind.ACKNOWLEDGE, number=self._received).encode()
-        while self._unsent and len(self._outgoing) < max_bytes:
-            self._outgoing += self._unsent.popleft().encode()
+        while self._unsent and len(self._outgoing) < max_bytes and not self._has_sent_close:
+            frame = self._unsent.popleft()
+            self._outgoing += frame.encode()
+            self._has_sent_close = frame.kind == Kind.CLOSE
 
         data = bytes(self._outgoing[:max_bytes])
         del self._outgoing[:max_bytes]
@@ -134,30 +171,17 @@ class Link:
 
     def feed(self, data: bytes) -> list[Frame]:
         """Return the new frames that these bytes complete."""
-        self._incoming += data
         frames = []
-        while (frame := self._decode_frame()) is not None:
+        for frame in self._decoder.feed(data):
             if frame.kind == Kind.ACKNOWLEDGE:
                 self._release_up_to(frame.number)
-            elif frame.kind == Kind.CLOSE:
+            elif frame.kind in (Kind.CLOSE, Kind.DETACHED):
                 frames.append(frame)
             elif frame.number == self._received + 1:
                 self._received += 1
                 self._owes_acknowledgement = True
                 frames.append(frame)
         return frames
-
-    def _decode_frame(self) -> Frame | None:
-        if len(self._incoming) < _HEADER.size:
-            return None
-        kind, number, length = _HEADER.unpack_from(self._incoming)
-        end = _HEADER.size + length
-        if len(self._incoming) < end:
-            return None
-
-        frame = Frame(kind, bytes(self._incoming[_HEADER.size : end]), number)
-        del self._incoming[:end]
-        return frame
 
     def _release_up_to(self, number: int) -> None:
         while self._unacknowledged and self._unacknowledged[0].number <= number:

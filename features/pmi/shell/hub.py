@@ -23,8 +23,8 @@ def open_listener(port: int = 0) -> socket.socket:
 
 
 class Hub:
-    """The central server of an MPI world, to which all its nodes connect. It lives as long as its event loop.
-    `on_abort` is called at most once.
+    """The central server of an MPI world, to which all its nodes connect. It lives until `close`, or as long as its
+    event loop. `on_abort` is called at most once.
     """
 
     def __init__(self, world: World, on_abort: Callable[[Abort], None]) -> None:
@@ -40,6 +40,13 @@ class Hub:
     async def listen(self, listener: socket.socket) -> None:
         """Accept connections from now on. The port is given up when all nodes have joined."""
         self._listener = await asyncio.start_server(self.accept, sock=listener, backlog=socket.SOMAXCONN)
+
+    def close(self) -> None:
+        """Give up the port and all connections."""
+        if self._listener is not None:
+            self._listener.close()
+        for task in self._tasks:
+            task.cancel()
 
     def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve a new connection."""

@@ -35,6 +35,7 @@ INTERNAL = {
     "session": "nodes.session.main",
     "bridge": "nodes.bridge.main",
     "keeper": "nodes.keeper.main",
+    "server": "steps.server.main",
     "mail": "mail.delivery.main",
     "usage": "nodes.usage.main",
     "shepherd": "steps.shepherd.main",
@@ -99,6 +100,12 @@ def report_error(name: str, error: Exception) -> int:
 
 
 def _run_internal(name: str) -> int:
+    if name == "keeper":
+        from mesos_actor.features.slurm.shell.nodes.bridge import NAME, STEP_SERVER
+
+        if os.environ[NAME] == STEP_SERVER:  # so a node that has outlived an upgrade from 0.7 starts one too
+            name = "server"
+
     module_name, _, function_name = INTERNAL[name].rpartition(".")
     module = importlib.import_module(f"{__package__}.{module_name}")
     function = getattr(module, function_name)

@@ -1,4 +1,4 @@
-"""A task of a sweep starts no interpreter that loads more than the standard library and a few modules of ours."""
+"""A task or a step starts no interpreter that loads more than the standard library and a few modules of ours."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.real_cluster import Cluster
+from tests.cluster.slurm.table import read_table, run_case
 from tests.features.workers.shell.wheels import write_wheel
 
 MOST_MODULES = 85
@@ -79,3 +80,42 @@ def test_the_second_task_of_each_sort_loads_few_modules(bare: Cluster, tmp_path:
             assert {name.partition(".")[0] for name in modules} - sys.stdlib_module_names <= ALLOWED, keys
             assert "mesos_actor" in modules, keys
             assert len(modules) <= MOST_MODULES, keys
+
+
+STEPS = """
+script task <<'END'
+keeper=$(cut -d' ' -f4 /proc/$PPID/stat)
+tail -zn1 /proc/$keeper/cmdline | xargs -0
+if [ $SLURM_PROCID = 1 ]; then
+    for file in $(grep -lsz "^MESOS_ACTOR_SLURM_KEEPER=" /proc/[0-9]*/environ); do
+        grep -qsz "^MESOS_SANDBOX=$CLUSTER/" $file && echo $file $(tail -zn1 ${file%environ}cmdline | xargs -0)
+    done >helpers.$SLURM_STEP_ID
+fi
+true
+END
+script <<'END'
+srun ./task
+"$MESOS_ACTOR_PYTHON" -X importtime "$(command -v srun)" ./task 2>imports
+END
+run -N2 job
+cmp helpers.0 helpers.1 && grep -o '[a-z]*$' helpers.1 | sort
+"""
+
+
+def test_the_second_step_on_two_nodes_starts_only_srun_which_loads_no_client(bare: Cluster, tmp_path: Path) -> None:
+    bare.start_master()
+    for name in ("n1", "n2"):
+        bare.start_agent(name)
+    bare.ok("slurm", "install", str(tmp_path / "bin"))
+    env = bare.environment()
+    env["PATH"] = f"{tmp_path}/bin:{env['PATH']}"
+    env["CLUSTER"] = str(bare.directory)
+    functions, _ = read_table()
+
+    output, errors = run_case(functions + STEPS, tmp_path / "case", env)
+
+    # Each keeper is a fork of its node, and both steps have the same bridge and step server.
+    assert output.split() == ["mesos_actor.slurm_node"] * 4 + ["bridge", "keeper"], errors
+    packages = {name.partition(".")[0] for name in modules_of(tmp_path / "case/imports")}
+    assert packages - sys.stdlib_module_names - {"sitecustomize"} == {"mesos_actor"}
+    assert "asyncio" not in packages

@@ -98,6 +98,49 @@ def test_the_log_of_a_completed_job_does_not_say_that_its_second_node_was_cancel
     assert scene.cluster.ok("logs", "--follow", "--stderr", number) == ""
 
 
+BETWEEN_STEPS = """
+script <<'END'
+srun echo first; touch idle; await back
+for step in 1 2 3 4; do echo $step | srun --overlap cat >>together & done; wait; sort together | xargs
+yes | srun head -1
+srun yes 2>/dev/null | head -1; echo ${PIPESTATUS[0]}
+END
+run -N2 job
+"""
+
+
+def test_steps_go_on_after_agents_have_restarted_between_them(scene: Scene) -> None:
+    scene.begin(BETWEEN_STEPS)
+    scene.await_files("idle")
+    for agent in scene.cluster.agents:
+        agent.crash()
+        agent.start()
+    scene.touch("back")
+
+    assert scene.finish() == ["first", "first", "1 1 2 2 3 3 4 4", "y", "y", "y", "141"]
+
+
+SERVER_KILLED = """
+script task <<<'exec 9>lock.$SLURM_PROCID; flock 9; touch begun.$SLURM_PROCID; sleep 900'
+script <<'END'
+srun ./task 2>said & await begun.{0,1}
+for child in $(grep -ls "^PPid:.$PPID$" /proc/[0-9]*/status | cut -d/ -f3); do
+    grep -qz '^MESOS_ACTOR_SLURM_KEEPER=server$' /proc/$child/environ && kill -KILL $child
+done
+wait $!; echo $?; cat said
+flock lock.0 flock lock.1 srun echo again
+END
+run -N2 job
+"""
+
+
+def test_a_killed_step_server_takes_its_steps_along_and_is_replaced(scene: Scene) -> None:
+    scene.begin(SERVER_KILLED)
+
+    said = "srun: error: the step was ended, because the job's step server on this node has failed or was killed"
+    assert scene.finish() == ["1", said, "again", "again"]
+
+
 STREAMS = """
 script task <<<'touch begun.$SLURM_PROCID; await away; seq $COUNT; cat'
 { seq 50000; await back; seq 50000; } | srun -Q -N2 -l ./task >out

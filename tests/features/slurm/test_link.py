@@ -60,9 +60,9 @@ class DoesNotRepeat(Link):
 
 class KeepsHalfAFrame(Link):
     def reconnect(self) -> None:
-        half = self._incoming.copy()
+        half = self._decoder
         super().reconnect()
-        self._incoming = half
+        self._decoder = half
 
 
 class TakesRepeats(Link):

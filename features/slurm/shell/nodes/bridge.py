@@ -6,8 +6,6 @@ A keeper's socket stays in the folder until `srun` closes the link, so that its 
 
 from __future__ import annotations
 
-__lazy_modules__ = ["mesos_actor.runtime.system.portable_calls"]  # only a node needs it, and no command
-
 import contextlib
 import os
 import socket
@@ -16,12 +14,16 @@ import threading
 import time
 from collections.abc import Iterator
 
+from mesos_actor.features.slurm.link import Frame, FrameDecoder, Kind
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.protocol.errors import MesosActorError
-from mesos_actor.runtime.system.portable_calls import spawn_in_session
 
 NAME = "MESOS_ACTOR_SLURM_KEEPER"
 """The variable with the name of the keeper's socket."""
+LASTS = "MESOS_ACTOR_SLURM_BRIDGE_LASTS"
+"""The variable that asks a bridge to serve further keepers after the first. One of release 0.7 ignores it, and ends."""
+STEP_SERVER = "server"
+"""The name under which the node starts its step server (steps/server.py) in place of a keeper."""
 NO_KEEPERS = 3
 """The bridge's exit status for `NoKeepers`."""
 KEEPER_GONE = 4
@@ -30,9 +32,8 @@ PIECE_BYTES = 64 << 10
 """The size of one read."""
 POLL_INTERVAL_S = 0.01
 """The interval at which the bridge checks whether a new job's node is ready."""
-REQUEST_TIMEOUT_S = 5
-"""How long the node waits for a connection to name its keeper."""
-_NODE_SOCKET = "keepers"
+NODE_SOCKET = "keepers"
+"""The name of the socket at which the node starts keepers."""
 
 
 class NoKeepers(MesosActorError):
@@ -55,7 +56,8 @@ def _address_of(name: str) -> Iterator[str]:
         os.close(folder)
 
 
-def _listen(name: str) -> socket.socket:
+def listen(name: str) -> socket.socket:
+    """Return a new listening socket in the job's folder. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX)
     with _address_of(name) as address:
         listener.bind(address)
@@ -70,51 +72,16 @@ def _connect(name: str) -> socket.socket:
         return connection.dup()
 
 
-class Keepers:
-    """The server on a job's node that starts a keeper process for each command of `srun`. Create it before the node's
-    FIFO, by which `connect` tells that the node is ready.
-    """
-
-    def __init__(self) -> None:
-        self.listener = _listen(_NODE_SOCKET)
-        self._pids: set[int] = set()
-
-    def serve_request(self) -> None:
-        """Start the keeper that the next connection names, unless that was done before. Answers with any error."""
-        connection, _ = self.listener.accept()
-        connection.settimeout(REQUEST_TIMEOUT_S)
-        with connection, contextlib.suppress(ConnectionError, TimeoutError):  # srun tries again
-            name = os.fsdecode(connection.recv(PIECE_BYTES))
-            try:
-                self._start(name)
-            except OSError as error:
-                connection.sendall(os.fsencode(str(error)))
-
-    def _start(self, name: str) -> None:
-        if os.path.exists(sandbox.path_of(name)):
-            return
-
-        argv = [sys.executable, "-E", "-P", "-m", "mesos_actor.slurm", "keeper"]
-        with _listen(name) as listener:
-            as_input = (os.POSIX_SPAWN_DUP2, listener.fileno(), 0)
-            self._pids.add(spawn_in_session(sys.executable, argv, os.environ | {NAME: name}, [as_input]))
-
-    def reap(self) -> int:
-        """Forget the keepers that have ended, and return how many are left."""
-        self._pids = {pid for pid in self._pids if not os.waitpid(pid, os.WNOHANG)[0]}
-        return len(self._pids)
-
-
 def connect(name: str) -> socket.socket:
     """Return a connection to a keeper on this node, which is started if it is new. Raises NoKeepers, KeeperGone,
     MesosActorError if it cannot be started, and OSError."""
     while not any(os.path.exists(sandbox.path_of(sign)) for sign in ("control", sandbox.PLAIN_WRAPPER)):
         time.sleep(POLL_INTERVAL_S)  # the job has only just started
-    if not os.path.exists(sandbox.path_of(_NODE_SOCKET)):
+    if not os.path.exists(sandbox.path_of(NODE_SOCKET)):
         raise NoKeepers
 
     if not os.path.exists(sandbox.path_of(name)):
-        with _connect(_NODE_SOCKET) as node:
+        with _connect(NODE_SOCKET) as node:
             node.sendall(name.encode())
             error = node.recv(PIECE_BYTES)
         if error:
@@ -126,24 +93,57 @@ def connect(name: str) -> socket.socket:
         raise KeeperGone from None
 
 
-def _copy_input(keeper: socket.socket) -> None:
-    with contextlib.suppress(ConnectionError):  # the other thread sees that too
-        while data := os.read(0, PIECE_BYTES):
-            keeper.sendall(data)
+def _read_frames() -> Iterator[Frame]:
+    decoder = FrameDecoder()
+    while data := os.read(0, PIECE_BYTES):
+        yield from decoder.feed(data)
+
+
+def _copy_input(frames: Iterator[Frame], keeper: socket.socket, has_closed: threading.Event) -> None:
+    with contextlib.suppress(OSError):  # the other thread sees the keeper's end too
+        for frame in frames:
+            if frame.kind == Kind.CLOSE:
+                has_closed.set()
+            keeper.sendall(frame.encode())
+            if has_closed.is_set():
+                return
+
+
+def _write_frames(frames: list[Frame]) -> None:
+    sys.stdout.buffer.write(b"".join(frame.encode() for frame in frames))
+    sys.stdout.buffer.flush()
+
+
+def _serve(name: str, frames: Iterator[Frame]) -> bool:
+    """Copy frames until the keeper hangs up, and return whether its link was closed. Raises as `connect` does."""
+    has_closed = threading.Event()
+    decoder = FrameDecoder()  # a keeper may hang up within a frame, which must not run into the next
+    with connect(name) as keeper:
+        copier = threading.Thread(target=_copy_input, args=(frames, keeper, has_closed), daemon=True)
+        copier.start()
+        with contextlib.suppress(ConnectionResetError):
+            while data := keeper.recv(PIECE_BYTES):
+                _write_frames(decoder.feed(data))
+
+        if not has_closed.is_set():
+            return False
+        copier.join()
+        return True
 
 
 def main() -> int:
-    """In an exec session: connect our input and output to a keeper, until that hangs up."""
+    """In an exec session: connect our input and output to a keeper until that hangs up, and with LASTS to the next."""
+    name = os.environ[NAME]
+    frames = _read_frames()
     try:
-        keeper = connect(os.environ[NAME])
+        while _serve(name, frames) and LASTS in os.environ:
+            _write_frames([Frame(Kind.DETACHED)])
+            attach = next(frames, None)
+            if attach is None:
+                break
+            name = attach.data.decode()
     except NoKeepers:
         return NO_KEEPERS
     except KeeperGone:
         return KEEPER_GONE
-
-    threading.Thread(target=_copy_input, args=(keeper,), daemon=True).start()
-    with contextlib.suppress(ConnectionResetError):
-        while data := keeper.recv(PIECE_BYTES):
-            sys.stdout.buffer.write(data)
-            sys.stdout.buffer.flush()
     return 0

@@ -54,7 +54,7 @@ class _Command:
             termios.tcsetwinsize(terminal, start.window)
             streams = [terminal, terminal, terminal, exits]
 
-        self._pid = _fork_with_default_signals()
+        self._pid = fork_with_default_signals()
         if self._pid == 0:
             self._prepare_child(start, streams)
             run_program(start.program)
@@ -137,8 +137,8 @@ class _Command:
             kill_descendants(os.getpid())
 
 
-def _fork_with_default_signals() -> int:
-    """Signals are blocked meanwhile, or our handlers would swallow one that is sent to the child at once."""
+def fork_with_default_signals() -> int:
+    """Fork. Signals are blocked meanwhile, or our handlers would swallow one that is sent to the child at once."""
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, sandbox.FORWARDED)
     pid = os.fork()
     if pid == 0:

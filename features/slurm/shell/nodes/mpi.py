@@ -1,4 +1,4 @@
-"""Makes an MPI world of a Slurm step's tasks. If the step has several nodes, `srun` runs the world's hub."""
+"""Makes an MPI world of a Slurm step's tasks. If the step has several nodes, the step server runs its hub."""
 
 from __future__ import annotations
 

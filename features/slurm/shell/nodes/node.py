@@ -16,7 +16,7 @@ from mesos_actor.features.slurm.allocation import PACKED, Allocation
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.features.slurm.shell.commands import write_commands
 from mesos_actor.features.slurm.shell.nodes import limits, script
-from mesos_actor.features.slurm.shell.nodes.bridge import Keepers
+from mesos_actor.features.slurm.shell.nodes.keepers import Keepers
 from mesos_actor.features.slurm.shell.sandbox import FORWARDED, SHELL, STEPS
 from mesos_actor.isolation.launcher.output_note import find_private_directory, write_notes
 from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits

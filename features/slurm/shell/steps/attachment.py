@@ -23,6 +23,7 @@ from mesos_actor.features.slurm.shell.steps.connections import (
     HungUp,
     LocalConnection,
     SessionConnection,
+    SessionPool,
 )
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.backoff import Backoff
@@ -67,10 +68,12 @@ async def race(*coroutines: Coroutine[Any, Any, T]) -> T:
 
 class Attachment:
     """A reconnecting link from `srun` to the keeper `name`, the process that runs its command in a task. It gives up
-    after `patience_s` without contact; with 0, never.
+    after `patience_s` without contact; with 0, never. With a `pool`, it takes its sessions from there.
     """
 
-    def __init__(self, client: Client, task: TaskRow, name: str, patience_s: float) -> None:
+    def __init__(
+        self, client: Client, task: TaskRow, name: str, patience_s: float, pool: SessionPool | None = None
+    ) -> None:
         self.task = task
         self.name = name
         self.patience_s = patience_s
@@ -81,6 +84,7 @@ class Attachment:
         self.is_released = False
 
         self._client = client
+        self._pool = pool
         self._link = Link()
         self._has_news = asyncio.Event()
         self._is_closing = False
@@ -111,6 +115,7 @@ class Attachment:
         while True:
             try:
                 await self._use(self._new_connection())
+                return
             except Broken as error:
                 if self._is_closing and isinstance(error, HungUp):
                     self.is_released = True
@@ -124,18 +129,27 @@ class Attachment:
 
     def _new_connection(self) -> Connection:
         if self.task["container_id"] == os.environ.get(environment.CONTAINER_ID):
-            return LocalConnection(self.name)
-        return SessionConnection(self._client, self.task, self.name)
+            return LocalConnection()
+        if self._pool is not None:
+            return self._pool.take(self.task)
+        return SessionConnection(self._client, self.task)
 
     async def _use(self, connection: Connection) -> None:
-        await connection.open()
+        """Returns if the keeper has ended, and the connection has not."""
+        await connection.open(self.name)
         self._link.reconnect()
         await race(self._receive(connection), self._transmit(connection), connection.keep_alive())
+
+        self.is_released = True
+        if self._pool is not None and isinstance(connection, SessionConnection):
+            await self._pool.give_back(connection)
 
     async def _receive(self, connection: Connection) -> None:
         while True:
             await self.frames.join()
             frames = self._link.feed(await connection.read())
+            if frames and frames[-1].kind == Kind.DETACHED:
+                return
             if not self._is_closing:
                 for frame in frames:
                     self.frames.put_nowait(frame)

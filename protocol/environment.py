@@ -6,8 +6,7 @@ same as in Mesos keep their `MESOS_` names (Mesos: docs/executor-http-api.md).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+TYPE_CHECKING = False  # each rank of a gang imports this module, and would need `typing` for nothing else
 if TYPE_CHECKING:
     from mesos_actor.protocol.messages.values import Command, TaskLimits
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["typing"]
+
 import errno
 import os
 from typing import NoReturn

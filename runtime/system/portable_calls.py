@@ -6,6 +6,8 @@ go through the C library. Each raises OSError like its original. Standard librar
 
 from __future__ import annotations
 
+__lazy_modules__ = ["collections.abc", "signal", "typing"]  # each rank of a gang imports this module
+
 import os
 import signal
 import sys

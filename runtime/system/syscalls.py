@@ -10,6 +10,8 @@ openat2(2), capabilities(7), seccomp(2).
 
 from __future__ import annotations
 
+__lazy_modules__ = ["typing"]  # only annotations name it, and each rank of a gang may import this module
+
 import ctypes
 import errno
 import os

@@ -5,6 +5,9 @@ Every step and every rank of a gang loads this, and few use MPI. So it imports l
 
 from __future__ import annotations
 
+__lazy_modules__ = ["collections.abc", "socket"]
+
+import _socket  # `socket` takes a third of the time of a rank's wrapper
 import os
 import select
 import socket
@@ -27,13 +30,15 @@ class Endpoints:
     def __init__(self, world: World, node: int) -> None:
         self.world = world
         self.node = node
-        self._pmix_listener = socket.create_server(("127.0.0.1", 0), backlog=socket.SOMAXCONN)
-        self._pmi1_sockets: dict[int, socket.socket] = {}
+        self._pmix_listener = _socket.socket(_socket.AF_INET, _socket.SOCK_STREAM)
+        self._pmix_listener.bind(("127.0.0.1", 0))
+        self._pmix_listener.listen(_socket.SOMAXCONN)
+        self._pmi1_sockets: dict[int, _socket.socket] = {}
         self._exit_reader, self._exit_writer = os.pipe()
 
     def open_rank(self, rank: int) -> int:
         """Return a descriptor for the rank to inherit. The caller closes it."""
-        self._pmi1_sockets[rank], theirs = socket.socketpair()
+        self._pmi1_sockets[rank], theirs = _socket.socketpair()
         return theirs.detach()
 
     def add_variables(self, env: Mapping[str, str], rank: int, descriptor: int) -> dict[str, str]:
@@ -97,12 +102,13 @@ class Endpoints:
             from mesos_actor.features.pmi.shell.server import NodeServer
 
             server = NodeServer(self.world, self.node, env, on_abort, has_hub=has_hub)
-            server.run(self._pmi1_sockets, self._pmix_listener, self._exit_reader)
+            pmi1_sockets = {rank: socket.socket(fileno=bare.detach()) for rank, bare in self._pmi1_sockets.items()}
+            with socket.socket(fileno=self._pmix_listener.detach()) as pmix_listener:
+                server.run(pmi1_sockets, pmix_listener, self._exit_reader)
         except Exception as error:  # the ranks would wait for ever
             on_abort(1, f"the PMI server has failed: {error!r}")
             raise
 
-        self._pmix_listener.close()
         os.close(self._exit_reader)
 
     def _await_first_use(self) -> bool:
@@ -117,6 +123,6 @@ class Endpoints:
             for descriptor, _ in waiting.poll():
                 if descriptor == self._exit_reader:
                     return False
-                if descriptor not in sockets or sockets[descriptor].recv(1, socket.MSG_PEEK):
+                if descriptor not in sockets or sockets[descriptor].recv(1, _socket.MSG_PEEK):
                     return True
                 waiting.unregister(descriptor)  # the rank has closed it

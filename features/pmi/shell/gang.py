@@ -6,15 +6,16 @@ own, and is therefore a node of its own. The last rank has the hub, because the 
 
 from __future__ import annotations
 
-__lazy_modules__ = ["contextlib"]  # each rank starts an interpreter for this module
+# Each rank starts an interpreter for this module, whose imports are most of a short gang's cost. So until a rank uses
+# MPI, it makes do with the C modules behind `signal`, `socket` and `threading`.
+__lazy_modules__ = ["collections.abc", "contextlib", "typing"]
 
+import _socket
+import _thread
 import contextlib
 import os
 import select
-import signal
-import socket
 import sys
-import threading
 from collections.abc import Mapping
 from typing import NoReturn
 
@@ -23,6 +24,12 @@ from mesos_actor.features.pmi.world import World
 from mesos_actor.isolation.launcher.execute import execute
 from mesos_actor.protocol import environment
 from mesos_actor.runtime.system.portable_calls import pidfd_open, pidfd_send_signal
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import signal
+else:
+    import _signal as signal
 
 TERM_AFTER_S = 5
 """The delay from an abort to the SIGTERM for the rank's command. Usually the gang is stopped before, and so its report
@@ -40,7 +47,7 @@ def read_world(env: Mapping[str, str]) -> World:
 
     # PMIx takes nodes of one name for one node, so only this rank bears the name of its host.
     hosts = [f"rank-{rank}" for rank in range(len(addresses))]
-    hosts[int(env[environment.GANG_RANK])] = socket.gethostname()
+    hosts[int(env[environment.GANG_RANK])] = _socket.gethostname()
     return World(name, key, hosts, [1] * len(hosts), addresses[-1], int(last_port))
 
 
@@ -104,9 +111,9 @@ def _serve(endpoints: Endpoints, env: Mapping[str, str], command: _Command) -> N
 
     def abort(_status: int, reason: str) -> None:
         print(f"mesos-actor: {reason}", file=sys.stderr, flush=True)
-        threading.Thread(target=command.end, daemon=True).start()
+        _thread.start_new_thread(command.end, ())
 
-    threading.Thread(target=stop_with_command, daemon=True).start()
+    _thread.start_new_thread(stop_with_command, ())
     endpoints.serve(env, abort, has_hub=endpoints.node == endpoints.world.size - 1)
 
 

@@ -80,6 +80,8 @@ def test_the_second_task_of_each_sort_loads_few_modules(bare: Cluster, tmp_path:
             assert {name.partition(".")[0] for name in modules} - sys.stdlib_module_names <= ALLOWED, keys
             assert "mesos_actor" in modules, keys
             assert len(modules) <= MOST_MODULES, keys
+            if "gang" in keys:
+                assert not {"enum", "threading", "typing"} & set(modules)
 
 
 STEPS = """

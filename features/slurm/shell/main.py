@@ -109,7 +109,7 @@ def _run_internal(name: str) -> int:
     module_name, _, function_name = INTERNAL[name].rpartition(".")
     module = importlib.import_module(f"{__package__}.{module_name}")
     function = getattr(module, function_name)
-    if name == "keeper":  # its child becomes another of these programs, without the cost of a new interpreter
+    if name in ("node", "keeper"):  # its child becomes another of these programs, without the cost of a new interpreter
         return int(function(_run_and_exit))
     return int(function())
 

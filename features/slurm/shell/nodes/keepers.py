@@ -7,6 +7,7 @@ import os
 import signal
 import socket
 import sys
+from collections.abc import Callable
 from typing import NoReturn
 
 from mesos_actor.features.slurm.shell import sandbox
@@ -19,10 +20,11 @@ REQUEST_TIMEOUT_S = 5
 
 class Keepers:
     """The server on a job's node that starts a keeper process for each command of `srun`. Create it before the node's
-    FIFO, by which `bridge.connect` tells that the node is ready.
+    FIFO, by which `bridge.connect` tells that the node is ready. `run_program` runs an internal program, and exits.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, run_program: Callable[[str], object]) -> None:
+        self._run_program = run_program
         self.listener = listen(NODE_SOCKET)
         self._pids: set[int] = set()
         self._server_pids: set[int] = set()
@@ -47,7 +49,7 @@ class Keepers:
             if name == STEP_SERVER:
                 self._server_pids.add(_spawn(name, listener))
             elif _read_installation_time() == self._installed_ns:
-                self._pids.add(_fork(name, listener))
+                self._pids.add(_fork(name, listener, self._run_program))
             else:  # after an upgrade, a fork would load new modules beside our old ones
                 self._pids.add(_spawn(name, listener))
 
@@ -71,29 +73,27 @@ def _spawn(name: str, listener: socket.socket) -> int:
     return spawn_in_session(sys.executable, argv, os.environ | {NAME: name}, [as_input])
 
 
-def _fork(name: str, listener: socket.socket) -> int:
+def _fork(name: str, listener: socket.socket, run_program: Callable[[str], object]) -> int:
     # A job without steps needs neither, and all later forks find them loaded.
     from mesos_actor.features.slurm.shell.nodes import keeper, step  # noqa: F401
 
     pid = keeper.fork_with_default_signals()
     if pid == 0:
-        _become_keeper(name, listener)
+        _become_keeper(name, listener, run_program)
     return pid
 
 
-def _become_keeper(name: str, listener: socket.socket) -> NoReturn:
-    from mesos_actor.features.slurm.shell.main import run
+def _become_keeper(name: str, listener: socket.socket, run_program: Callable[[str], object]) -> NoReturn:
     from mesos_actor.isolation.confinement.namespaces import close_from
 
-    status = 1
     try:
         os.setsid()
         signal.signal(signal.SIGWINCH, signal.SIG_DFL)
         os.dup2(listener.fileno(), 0)
         close_from(3)
         os.environ[NAME] = name
-        status = run("keeper")
+        run_program("keeper")
     except Exception as error:  # noqa: BLE001 - it must not unwind into the node's code
         sys.excepthook(type(error), error, error.__traceback__)
     finally:
-        os._exit(status)
+        os._exit(1)

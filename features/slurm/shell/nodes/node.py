@@ -9,7 +9,7 @@ import select
 import signal
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from mesos_actor.features.slurm.allocation import PACKED, Allocation
@@ -225,10 +225,11 @@ def _die_by_signal(number: int) -> None:
     signal.raise_signal(number)
 
 
-def main() -> int:
-    """Run the job on this node. Returns the script's exit status, or dies by its signal."""
+def main(run_program: Callable[[str], object]) -> int:
+    """Run the job on this node. Returns the script's exit status, or dies by its signal. `run_program` runs
+    an internal program in a fork, and exits."""
     job = Allocation.of(os.environ)
-    keepers = Keepers()
+    keepers = Keepers(run_program)
     control = sandbox.listen("control", (*FORWARDED, signal.SIGCHLD, signal.SIGWINCH))
     write_commands(sandbox.path_of("bin"))
 

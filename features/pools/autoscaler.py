@@ -26,7 +26,7 @@ from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.actors.master_parts.state.registry_client import Operation, request_of
 from mesos_actor.actors.metrics.series import Metrics
 from mesos_actor.features.pools import reports
-from mesos_actor.features.pools.lifecycle import MAX_CALLS, PROBE_AFTER_FAILURES, Lifecycle
+from mesos_actor.features.pools.lifecycle import PROBE_AFTER_FAILURES, Lifecycle
 from mesos_actor.features.pools.names import RANDOM_BITS, make_name, slot_of
 from mesos_actor.features.pools.needs import HostLaunch, Needs
 from mesos_actor.features.pools.survey import count_work, describe_host, find_cordons, find_ephemeral_agents
@@ -84,6 +84,8 @@ class Autoscaler(HostSupply):
         self._cluster = term.cluster
         self._needs = Needs()
         self._idle_since_us: dict[str, int] = {}
+        #: pool -> the hosts that are launched when its latest write is committed, and the time of that write
+        self._admitted: dict[str, tuple[list[str], int]] = {}
         term.operators.add_query("pools/list", (self._list_pools, str))
 
     # -- the registry
@@ -118,6 +120,7 @@ class Autoscaler(HostSupply):
         for record_class, name in map(read_key, committed.removed):
             if record_class is PoolRecord:
                 self.pools.pop(name, None)
+                self._admitted.pop(name, None)
 
         command = operation.command
         if isinstance(command, SetPoolState) and command.name in self.pools:
@@ -147,16 +150,21 @@ class Autoscaler(HostSupply):
         return hashlib.blake2b(host.encode(), digest_size=32, key=self._term.facts.id_key, person=b"pool host").digest()
 
     def _launch(self, ctx: Context, life: Lifecycle, command: SetPoolState) -> None:
-        invited = set(map(key_id, command.invitations))
-        for host in life.hosts:
-            if host.invitation_id in invited:
-                # Its timeout counts from the recorded time, which is all that the next leader knows.
-                call = life.begin_call("launch", host.name, host.since_us)
-                ctx.send(PROVIDERS, replace(call, secret=self._secret_of(host.name)))
+        names, written_us = self._admitted.get(command.name, ([], 0))
+        if written_us != command.now_us:
+            return
+
+        del self._admitted[command.name]
+        for name in names:
+            # Its timeout counts from the recorded time, which is all that the next leader knows.
+            call = life.begin_call("launch", name, written_us)
+            ctx.send(PROVIDERS, replace(call, secret=self._secret_of(name)))
 
     @handles(ProviderAnswer, sender=Sender.PORT)
     def on_answer(self, ctx: Context, _sender: Address, answer: ProviderAnswer) -> None:
-        if answer.error:
+        if answer.verdict == "busy":
+            ctx.log("provider_busy", pool=answer.pool, action=answer.action, host=answer.host, text=answer.error)
+        elif answer.error:
             ctx.warn("provider_failed", pool=answer.pool, action=answer.action, host=answer.host, text=answer.error)
         elif answer.host:
             ctx.log("provider_called", pool=answer.pool, action=answer.action, host=answer.host)
@@ -218,19 +226,35 @@ class Autoscaler(HostSupply):
         pool = life.pool
         taken = {slot_of(host.name) for host in state.hosts}
         slots = (slot for slot in count() if slot not in taken)
-        certain_us = ctx.now_us + (pool.call_timeout_ms + pool.list_delay_ms) * 1_000
         hosts = list(state.hosts)
-        invitations = []
         for launch in self._choose_launches(life, state, ctx.now_us):
             for slot in islice(slots, launch.hosts):
                 name = make_name(self._term.facts.cluster_id, pool.name, slot, ctx.rng.getrandbits(RANDOM_BITS))
-                invitations.append(public_key_of(self._secret_of(name)))
-                hosts.append(PoolHost(name, "starting", ctx.now_us, certain_us, key_id(invitations[-1]), launch.gang))
+                hosts.append(PoolHost(name, "starting", ctx.now_us, certain_us=0, gang=launch.gang))
 
-        state = replace(state, hosts=tuple(hosts))
+        admitted, invitations = self._admit(life, hosts, ctx.now_us)
+        state = replace(state, hosts=tuple(admitted.get(host.name, host) for host in hosts))
         if state != life.record.state:
+            self._admitted[pool.name] = (list(admitted), ctx.now_us)
             command = SetPoolState(pool.name, life.record.revision, state, tuple(invitations), ctx.now_us)
             self._term.registry.propose(ctx, ("pool", pool.name), command)
+
+    def _admit(self, life: Lifecycle, hosts: list[PoolHost], now_us: int) -> tuple[dict[str, PoolHost], list[str]]:
+        """Return the new records of the queued hosts whose turn it is, by name, and the invitations that they lack."""
+        pool = life.pool
+        queued = [host for host in hosts if host.is_queued]
+        certain_us = now_us + (pool.call_timeout_ms + pool.list_delay_ms) * 1_000
+
+        admitted = {}
+        invitations = []
+        for host in queued[: life.count_allowed("launch", now_us)]:
+            key = public_key_of(self._secret_of(host.name))
+            since_us = host.since_us
+            if host.invitation_id != key_id(key):  # `boot_timeout` and the invitation run out together
+                invitations.append(key)
+                since_us = now_us
+            admitted[host.name] = replace(host, since_us=since_us, certain_us=certain_us, invitation_id=key_id(key))
+        return admitted, invitations
 
     def _choose_launches(self, life: Lifecycle, state: PoolState, now_us: int) -> list[HostLaunch]:
         if self._is_recovering(now_us):
@@ -240,9 +264,9 @@ class Autoscaler(HostSupply):
         below_min = life.pool.min_hosts - sum(host.phase != "stopping" for host in state.hosts)
         for_min = min(below_min, life.count_startable(state, now_us)) - sum(launch.hosts for launch in launches)
         launches = [*launches, *(HostLaunch(1) for _ in range(for_min))]
-        if state.failures >= PROBE_AFTER_FAILURES:
-            return launches[:1]
-        return launches[: max(0, MAX_CALLS - life.count_pending("launch"))]
+        # Hosts are not queued ahead of their calls, apart from a gang's, since their work may be done by then.
+        allowed_count = max(0, life.count_allowed("launch", now_us) - sum(host.is_queued for host in state.hosts))
+        return launches[: min(1, allowed_count) if state.failures >= PROBE_AFTER_FAILURES else allowed_count]
 
     # -- hosts that leave
 

@@ -2,8 +2,8 @@
 
 These rules keep money safe:
 
-1. A host is in the registry before its launch is asked for, and that is asked for once. So a new leader knows every
-   instance that may exist.
+1. A host is in the registry before its launch is asked for, and that is asked for again only if the provider has
+   turned it away. So a new leader knows every instance that may exist. Until its turn, a host is queued.
 2. Every recorded host counts towards `max`, also one whose launch has failed: it may exist all the same.
 3. A host is stopped if it does not join in time, if its agent is gone, or if its instance has vanished.
 4. A provider may list an instance late. Its answers about a host are believed only from the host's `certain_us` on.
@@ -18,7 +18,7 @@ What the provider has answered is kept only in memory. A new leader asks again.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import NamedTuple, get_args
 
 from msgspec.structs import replace
 
@@ -26,6 +26,7 @@ from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.problems.obstacles import AnyAgent
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.features.pools.names import is_own
+from mesos_actor.features.pools.pacing import Pace
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.durations import exact_text
 from mesos_actor.protocol.messages.hosts import (
@@ -36,6 +37,7 @@ from mesos_actor.protocol.messages.hosts import (
     PoolState,
     ProviderAction,
     ProviderAnswer,
+    ProviderVerdict,
 )
 from mesos_actor.protocol.messages.registry import PoolRecord
 from mesos_actor.protocol.validation.hosts import MAX_POOL_HOSTS
@@ -52,8 +54,6 @@ TERMINATE_AGAIN_US = 15 * SECOND_US
 """The pause before the termination of a stopping host is repeated."""
 RECONNECT_US = 10 * SECOND_US
 """The time within which an agent that only looks for a new leader is back."""
-MAX_CALLS = 32
-"""The most unanswered launches of one pool, apart from a gang's; and the most unanswered terminations."""
 PROBE_AFTER_FAILURES = 2
 """The number of failed launches from which only one host or gang is tried at a time."""
 PROBATION_US = 60 * SECOND_US
@@ -68,6 +68,7 @@ class Answer(NamedTuple):
     asked_us: int
     answered_us: int
     error: str
+    verdict: ProviderVerdict
 
 
 class Lifecycle:
@@ -82,6 +83,7 @@ class Lifecycle:
         self._cluster_id = cluster_id
         #: (action, host) -> when it was asked for
         self._pending: dict[tuple[ProviderAction, str], int] = {}
+        self._paces = {action: Pace() for action in get_args(ProviderAction)}
         #: The latest list, and when it was asked for. None: there is none, or the provider cannot list.
         self._listed: frozenset[str] | None = None
         self._listed_us = 0
@@ -119,6 +121,8 @@ class Lifecycle:
     def begin_call(self, action: ProviderAction, host: str, now_us: int) -> CallProvider:
         """Return the message for the port, which answers each within the pool's `call_timeout`."""
         self._pending[action, host] = now_us
+        if action == "launch":
+            self.answers.pop((action, host), None)  # that an earlier call had no effect says nothing about this one
         return CallProvider(self._cluster_id, self.pool, action, host, now_us)
 
     def end_call(self, answer: ProviderAnswer, now_us: int) -> None:
@@ -128,7 +132,18 @@ class Lifecycle:
             return
 
         del self._pending[key]
-        self.answers[key] = Answer(answer.asked_us, now_us, answer.error)
+        pace = self._paces[answer.action]
+        if answer.verdict == "busy":
+            pace.slow_down(answer.asked_us, now_us)
+        else:
+            pace.speed_up()
+
+        if answer.verdict == "busy" and pace.is_patient(now_us):
+            if answer.action == "launch":  # any other call is simply still due
+                self.answers[key] = Answer(answer.asked_us, now_us, "", answer.verdict)
+            return
+
+        self.answers[key] = Answer(answer.asked_us, now_us, answer.error, answer.verdict)
         if answer.action == "list" and not answer.error:
             self._listed_us = answer.asked_us
             self._listed = None
@@ -138,15 +153,16 @@ class Lifecycle:
     def is_own(self, name: str) -> bool:
         return is_own(self._cluster_id, self.pool.name, name)
 
-    def count_pending(self, action: ProviderAction) -> int:
-        return sum(pending == action for pending, _ in self._pending)
+    def count_allowed(self, action: ProviderAction, now_us: int) -> int:
+        """How many more calls of this kind may begin now."""
+        return self._paces[action].count_allowed(sum(pending == action for pending, _ in self._pending), now_us)
 
     def begin_due_calls(self, now_us: int) -> list[CallProvider]:
         """Return the terminations and the list that are due."""
         due = [host.name for host in self.hosts if self._needs_termination(host, now_us)]
-        allowed_count = MAX_CALLS - self.count_pending("terminate")
+        allowed_count = self.count_allowed("terminate", now_us)
         calls = [self.begin_call("terminate", name, now_us) for name in due[:allowed_count]]
-        if LISTING not in self._pending and now_us >= self.next_list_us():
+        if LISTING not in self._pending and now_us >= self.next_list_us() and self.count_allowed("list", now_us):
             calls.append(self.begin_call("list", "", now_us))
         return calls
 
@@ -222,6 +238,7 @@ class Lifecycle:
 
         for place, host in enumerate(hosts):
             is_useless = self.record.is_removed or (host.gang and host.gang in failed_gangs)
+            is_useless = is_useless or (host.is_queued and len(hosts) > self.pool.max_hosts)  # `max` has been lowered
             if host.phase == "starting" and is_useless:
                 hosts[place] = replace(host, phase="stopping", stopped_us=now_us)
         return replace(state, hosts=(*hosts, *self.find_strays(agents, now_us)))
@@ -265,13 +282,16 @@ class Lifecycle:
             return host
 
         is_refused = host.is_refused or (host.phase == "starting" and bool(launch.error))
-        return replace(host, certain_us=launch.answered_us + self.pool.list_delay_ms * 1_000, is_refused=is_refused)
+        certain_us = 0 if launch.verdict else launch.answered_us + self.pool.list_delay_ms * 1_000
+        return replace(host, certain_us=certain_us, is_refused=is_refused)
 
     def _find_failure(self, host: PoolHost, now_us: int) -> str:
         launch = self.answers.get(("launch", host.name))
         if launch is not None and launch.error:
             return launch.error
-        if self.has_vanished(host):
+        if host.is_queued and not host.invitation_id:  # its time counts from its first call
+            return ""
+        if not host.is_queued and self.has_vanished(host):
             return f"{host.name} did not join, and the provider does not list it"
 
         deadline_us = host.since_us + self.pool.boot_timeout_ms * 1_000
@@ -302,6 +322,9 @@ class Lifecycle:
 
     def has_ended(self, host: PoolHost) -> bool:
         """Whether a stopping host has no instance, and cannot get one any more."""
+        if not host.certain_us:
+            return True
+
         last = self.answers.get(("terminate", host.name))
         if last is None or last.asked_us < host.certain_us or self._is_being_asked(host):
             return False

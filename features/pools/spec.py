@@ -74,7 +74,8 @@ class Ec2Table(ProviderTable, frozen=True):
     describes the keys.
     """
 
-    LIST_DELAY: ClassVar[str] = "1m"
+    LIST_DELAY: ClassVar[str] = "5m"
+    """AWS says to allow some minutes ("Eventual consistency in the Amazon EC2 API")."""
     MAX_SETUP_BYTES: ClassVar[int] = 14 << 10
     """The largest setup script. EC2 takes 16 KiB of user data, and the line that joins needs a part."""
 

@@ -167,6 +167,10 @@ class AnswerInverseOffer(Message, frozen=True):
 POOL_ATTRIBUTE = "pool"
 """The host attribute that names the host's pool."""
 ProviderAction = Literal["launch", "list", "terminate"]
+ProviderVerdict = Literal["", "busy", "refused"]
+"""How a provider has turned down a call that had no effect: `busy` for now, `refused` for good. Empty: it has not,
+or an effect cannot be ruled out.
+"""
 
 
 class Pool(Value, frozen=True):
@@ -200,7 +204,9 @@ class PoolHost(Value, frozen=True):
     phase: Literal["starting", "running", "stopping"]
     since_us: int
     certain_us: int
-    """The time from which the provider knows the host's instance, or there will never be one."""
+    """The time from which the provider knows the host's instance, or there will never be one. 0: there is none,
+    because no launch has been asked for or the provider has turned it down.
+    """
     invitation_id: str = ""
     gang: str = ""
     """The job for whose gang it was started."""
@@ -210,9 +216,14 @@ class PoolHost(Value, frozen=True):
     joined_us: int = 0
     """While it is on probation: when it joined. 0 before and after."""
 
+    @property
+    def is_queued(self) -> bool:
+        """Whether it waits for its turn to be launched."""
+        return self.phase == "starting" and not self.certain_us and not self.is_refused
+
     def used_us(self, now_us: int) -> int:
         """What it adds to the pool's host-hours."""
-        return 0 if self.is_refused else max(0, now_us - self.since_us)
+        return 0 if self.is_refused or not self.certain_us else max(0, now_us - self.since_us)
 
 
 class PoolState(Value, frozen=True):
@@ -258,6 +269,7 @@ class ProviderAnswer(Message, frozen=True):
     error: str = ""
     listed: tuple[str, ...] | None = None
     """The hosts that have instances, if the provider can list them."""
+    verdict: ProviderVerdict = ""
 
 
 class CallProvider(Message, frozen=True):
@@ -276,5 +288,5 @@ class CallProvider(Message, frozen=True):
         """The time from which the call must have no effect."""
         return self.asked_us + self.pool.call_timeout_ms * 1_000
 
-    def answer(self, error: str = "") -> ProviderAnswer:
-        return ProviderAnswer(self.pool.name, self.action, self.host, self.asked_us, error)
+    def answer(self, error: str = "", verdict: ProviderVerdict = "") -> ProviderAnswer:
+        return ProviderAnswer(self.pool.name, self.action, self.host, self.asked_us, error, verdict=verdict)

@@ -5,13 +5,18 @@ from __future__ import annotations
 from mesos_actor.protocol.messages.hosts import CallProvider
 from mesos_actor.protocol.messages.registry import Committed, PoolRecord
 from mesos_actor.simulation.checks.base import ClusterInvariant
+from mesos_actor.simulation.cluster.cloud import THROTTLED
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.trace import Event
+
+FEW_REFUSALS = 5
+"""The number of throttled launches after which a pool must not have given up yet."""
 
 
 class PoolsAreSafe(ClusterInvariant):
     """Invariant: no launch takes a pool above its `max`. A host is in the registry from before its cloud instance
-    exists until that instance has ended. No instance of another cluster is terminated.
+    exists until that instance has ended. No instance of another cluster is terminated. A few launches that the
+    provider turns away for now are no failure.
     """
 
     name = "pools-are-safe"
@@ -36,6 +41,8 @@ class PoolsAreSafe(ClusterInvariant):
                 self._recorded[record.name] = names
                 if forgotten:
                     self.fail(f"{min(forgotten)} is forgotten while its instance runs")
+                if record.state.error == THROTTLED and self.sim.cloud.throttled_launches <= FEW_REFUSALS:
+                    self.fail(f"pool {record.name} takes a throttled launch for a failed one")
 
     def _judge_call(self, call: CallProvider) -> None:
         running = self.sim.cloud.running

@@ -17,6 +17,13 @@ from mesos_actor.protocol.ports import BasePort
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.world.world import World
 
+THROTTLED = "Rate exceeded"
+"""The error of a call that the simulated provider turns away for now."""
+LAUNCH_BURST = 5
+"""The launches that a provider with a rate takes at once. EC2 takes 5, and then 2 a second (AWS: "Request throttling
+for the Amazon EC2 API").
+"""
+
 
 class Weather(msgspec.Struct):
     """The delays and failure rates of the simulated cloud provider. Shares are from 0 to 1."""
@@ -24,7 +31,13 @@ class Weather(msgspec.Struct):
     boot_s: float = 30
     max_call_s: float = 0.5
     max_list_delay_s: float = 0
-    """The longest time for which a new instance is neither listed nor found by a termination."""
+    """The longest time for which a new instance is neither listed nor found by a termination. AWS says to allow
+    some minutes ("Eventual consistency in the Amazon EC2 API").
+    """
+    launches_per_s: float | None = None
+    """If set, launches above this rate are turned away for now, after a burst of `LAUNCH_BURST`."""
+    throttled_share: float = 0
+    """The share of all calls that are turned away for now, as when other programs use the same account."""
     refused_share: float = 0
     """The share of the calls that fail without any effect."""
     unanswered_share: float = 0
@@ -64,6 +77,11 @@ class SimCloud:
         self.running: dict[str, Instance] = {}
         self.listeners: list[Callable[[CallProvider], None]] = []
         """Called just before a launch or a termination takes effect."""
+        self.throttled_launches = 0
+        """How many launches have been turned away for now."""
+        self._throttle_rng = random.Random(1)  # a stream of its own, so that throttling shifts no other choice
+        self._tokens: float = LAUNCH_BURST
+        self._tokens_us = 0
         self._schedule = world.schedule
         self._boot = boot
 
@@ -87,8 +105,26 @@ class SimCloud:
     def _draw_us(self, most_s: float) -> int:
         return round(self.rng.uniform(0, most_s) * SECOND_US)
 
+    def _is_throttled(self, call: CallProvider) -> bool:
+        rate = self.weather.launches_per_s
+        if self._throttle_rng.random() < self.weather.throttled_share:
+            return True
+        if rate is None or call.action != "launch":
+            return False
+
+        now_us = self._schedule.now_us
+        self._tokens = min(LAUNCH_BURST, self._tokens + rate * (now_us - self._tokens_us) / SECOND_US)
+        self._tokens_us = now_us
+        if self._tokens < 1:
+            return True
+        self._tokens -= 1
+        return False
+
     def _perform(self, call: CallProvider) -> ProviderAnswer:
         weather = self.weather
+        if self._is_throttled(call):
+            self.throttled_launches += call.action == "launch"
+            return call.answer(THROTTLED, "busy")
         if self.rng.random() < weather.refused_share:
             return call.answer("Request limit exceeded")
 

@@ -74,6 +74,7 @@ class Hosts:
                     refused_share=step.refused_share,
                     unanswered_share=step.unanswered_share,
                     dead_share=step.dead_share,
+                    throttled_share=step.throttled_share,
                 )
 
     def wind_up(self) -> None:

@@ -152,12 +152,14 @@ class SetWeather(Step, frozen=True):
         refused_share: The share of the calls that fail without any effect.
         unanswered_share: The share of the calls that have their effect, and fail all the same.
         dead_share: The share of the instances that never boot.
+        throttled_share: The share of the calls that are turned away for now.
     """
 
     life_s: float | None = None
     refused_share: float = 0
     unanswered_share: float = 0
     dead_share: float = 0
+    throttled_share: float = 0
 
 
 class EndHost(Step, frozen=True):

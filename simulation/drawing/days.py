@@ -84,6 +84,7 @@ def draw_day(seed: int) -> Trial:
     work += sicknesses
     shape = draw_retention(random.Random(f"retention {seed}"), shape)
     work += draw_clients(random.Random(f"clients {seed}"), endless)
+    work = draw_throttling(random.Random(f"throttling {seed}"), work)
 
     faults.sort(key=lambda fault: fault.at_us)
     return Trial(
@@ -121,6 +122,15 @@ def draw_sickness(rng: random.Random, shape: ClusterShape) -> tuple[ClusterShape
         sicknesses.append(workload.FallSick(at_s * SECOND_US, agent, lasts_s * SECOND_US, hangs=rng.random() < 0.3))
     machines = tuple(replace(machine, has_health_check=True) for machine in shape.machines)
     return replace(shape, machines=machines), sicknesses
+
+
+def draw_throttling(rng: random.Random, work: list[AnyStep]) -> list[AnyStep]:
+    """Return the work, on some days with a provider that turns calls of the pools away for now."""
+    if not any(isinstance(step, workload.ApplyPool) for step in work) or rng.random() >= 0.3:
+        return work
+
+    weather = next((step for step in work if isinstance(step, workload.SetWeather)), workload.SetWeather(0))
+    return [*(step for step in work if step is not weather), replace(weather, throttled_share=0.2)]
 
 
 def _later(events: Iterable[Event], by_us: int) -> Iterator[Event]:

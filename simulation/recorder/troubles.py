@@ -109,6 +109,7 @@ class Troubles:
         weather = sim.cloud.weather
         # A host that dies, or never boots, is a matter of that one host.
         working = Weather(boot_s=weather.boot_s, life_s=weather.life_s, dead_share=weather.dead_share)
+        working.throttled_share = weather.throttled_share  # a pool repeats such calls, so they excuse nothing
         self._set(TroubleKind.PROVIDER, "", weather != working)
 
     def _find_sound_masters(self) -> list[str]:

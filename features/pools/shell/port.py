@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.hosts import CallProvider, ProviderAnswer
+from mesos_actor.protocol.messages.hosts import CallProvider, ProviderAnswer, ProviderVerdict
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ports import BasePort, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
@@ -73,7 +73,7 @@ class ProvidersPort(BasePort):
         if keys is None:
             answer(call.answer("hosts join by invitation, which needs keys; start the masters without --insecure"))
         elif threading.active_count() >= MAX_THREADS:
-            answer(call.answer(f"{MAX_THREADS} calls of providers have not returned"))
+            answer(call.answer(f"{MAX_THREADS} calls of providers have not returned", "busy"))
         elif left_us > 0:
             token = replace(Token.new("", keys, self._masters()), secret=call.secret)
             threading.Thread(target=work, args=(token,), name="provider", daemon=True).start()
@@ -83,13 +83,15 @@ def _call_provider(call: CallProvider, token: Token, timeout_s: float) -> Provid
     from mesos_actor.features.pools.shell.calls import perform  # most masters have no pool
     from mesos_actor.features.pools.shell.provider import ProviderError
 
+    verdict: ProviderVerdict = ""
     try:
         return perform(call, token, timeout_s)
     except ProviderError as error:
         text = str(error) or "the provider failed without an error message"
+        verdict = error.verdict
     except Exception as error:  # noqa: BLE001 - whatever a provider's library raises belongs in `status`
         text = f"{type(error).__name__}: {error}"
 
     # Every user sees the text, and a shell may have echoed the invitation.
     text = re.sub(f"{PREFIX}[a-z2-7]{{20,}}", "TOKEN", " ".join(text.split()))
-    return call.answer(text[-MAX_ERROR_CHARS:])
+    return call.answer(text[-MAX_ERROR_CHARS:], verdict)

@@ -8,8 +8,9 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Collection, Mapping, Sequence
-from typing import NamedTuple, Protocol
+from typing import ClassVar, NamedTuple, Protocol
 
+from mesos_actor.protocol.messages.hosts import ProviderVerdict
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.runtime.system.operator_programs import run_operator_program
 
@@ -21,8 +22,22 @@ MAX_ERROR_BYTES = 4 << 10
 
 class ProviderError(Exception):
     """The error of a failed call to a provider of hosts. The text has the provider's own words, and `status`
-    shows it.
+    shows it. The call may have had its effect all the same.
     """
+
+    verdict: ClassVar[ProviderVerdict] = ""
+
+
+class ProviderRefused(ProviderError):
+    """The error of a call that has certainly had no effect."""
+
+    verdict = "refused"
+
+
+class ProviderBusy(ProviderError):
+    """The error of a call that was turned away for now, before it had any effect. The pool repeats it."""
+
+    verdict = "busy"
 
 
 class PoolFacts(NamedTuple):
@@ -62,7 +77,7 @@ def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, s
     # What the program leaves in the background would keep a pipe open.
     with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
         try:
-            failure = run_operator_program(
+            status, failure, _ = run_operator_program(
                 argv,
                 timeout_s=timeout_s,
                 env={**inherited, **variables},
@@ -70,13 +85,14 @@ def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, s
                 stdout=output,
                 stderr=errors,
                 may_leave_processes=True,  # such as the agent that it was to start
-            ).failure
+            )
         except OSError as error:
             raise ProviderError(f"{argv[0]}: {error.strerror}") from None
 
         if failure:
             words = _read_end(errors.fileno()) or _read_end(output.fileno())
-            raise ProviderError(f"{words} ({failure})" if words else failure)
+            error_class = ProviderBusy if status == os.EX_TEMPFAIL else ProviderError
+            raise error_class(f"{words} ({failure})" if words else failure)
 
         printed = os.pread(output.fileno(), MAX_OUTPUT_BYTES + 1, 0)
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import shlex
 import time
 
-from mesos_actor.features.pools.shell.provider import PoolFacts, run_program
+from mesos_actor.features.pools.shell.provider import PoolFacts, ProviderBusy, ProviderError, run_program
 from mesos_actor.features.pools.spec import SlurmTable
 from mesos_actor.isolation.allotment import AGENT_MEM_MB
 from mesos_actor.protocol.resources.bundle import MILLI
@@ -17,6 +18,15 @@ ENDED_STATES = frozenset(("BF", "CA", "CD", "DL", "F", "NF", "OOM", "PR", "TO"))
 OPTION_VARIABLES = ("SBATCH_", "SQUEUE_", "SCANCEL_")
 """The prefixes of the environment variables that set options of Slurm's commands. Those could multiply a job, or hide
 it.
+"""
+TURNED_AWAY = re.compile(
+    r"Batch job submission failed: Resource temporarily unavailable"
+    r"|Unable to contact slurm controller \(connect failure\)"
+    r"|(kex|ssh)_exchange_identification: "
+)
+"""What Slurm's commands and ssh print when a request was not taken for now: the controller's table of jobs is full, the
+controller is away, or sshd has too many logins at once. They have no exit status for that. A socket that has timed out
+is not among these, since the job may exist.
 """
 
 
@@ -74,4 +84,9 @@ class SlurmProvider:
             command = ["ssh", "-oBatchMode=yes", "--", self._table.ssh, shlex.join(words)]
         else:
             command = ["env", *(f"-u{name}" for name in os.environ if name.startswith(OPTION_VARIABLES)), *words]
-        return run_program(command, self._deadline_s - time.monotonic(), stdin=stdin)
+        try:
+            return run_program(command, self._deadline_s - time.monotonic(), stdin=stdin)
+        except ProviderError as error:
+            if TURNED_AWAY.search(str(error)):
+                raise ProviderBusy(str(error)) from None
+            raise

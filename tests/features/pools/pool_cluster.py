@@ -54,3 +54,10 @@ def problems(sim: SimCluster) -> dict[str, str]:
 
 def wait_text(sim: SimCluster, job: FrameworkId) -> str:
     return str(rows(sim, "why", framework_id=job)[0]["queue"]["text"])
+
+
+def restart_leader(sim: SimCluster) -> None:
+    leader = sim.leading_host()
+    if leader is not None:
+        leader.crash()
+        leader.start()

@@ -17,20 +17,13 @@ from mesos_actor.protocol.messages.registry import PoolRecord
 from mesos_actor.simulation.cluster.cloud import Instance, Weather
 from mesos_actor.testing import InvariantViolation, SimCluster
 from tests.features.jobs.job_cluster import rows
-from tests.features.pools.pool_cluster import FILE, batch, has_finished, problems, wait_text, with_pool
+from tests.features.pools.pool_cluster import FILE, batch, has_finished, problems, restart_leader, wait_text, with_pool
 
 
 def add_instance(sim: SimCluster, cluster_id: str) -> str:
     name = make_name(cluster_id, "spot", 0, 7)
     sim.cloud.running[name] = Instance(name, cluster_id, read_pool(FILE), 0)
     return name
-
-
-def restart_leader(sim: SimCluster) -> None:
-    leader = sim.leading_host()
-    if leader is not None:
-        leader.crash()
-        leader.start()
 
 
 def bad_day(seed: int, masters: int = 1) -> None:

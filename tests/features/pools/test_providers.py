@@ -104,6 +104,7 @@ def ec2_client() -> Any:
 def stubber(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     from botocore.stub import Stubber
 
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "testing")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "testing")
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:9")
@@ -148,3 +149,54 @@ def test_a_refusal_has_ec2s_words_and_wrong_credentials_are_read_again(stubber: 
     with pytest.raises(ProviderError, match=f"{code}.*in its own words"):
         provider(ec2=EC2).launch("a", "script")
     assert (ec2_client() is not stubber.client) == (code == "AuthFailure")
+
+
+THROTTLED = ("RequestLimitExceeded", 503)
+
+
+@pytest.mark.parametrize(
+    ("errors", "verdict"),
+    [
+        ([THROTTLED], "busy"),
+        ([("InsufficientInstanceCapacity", 500)], "refused"),
+        ([("VcpuLimitExceeded", 400)], "refused"),
+        ([("InternalError", 500), THROTTLED], ""),
+        ([("Unavailable", 503), ("VcpuLimitExceeded", 400)], ""),
+    ],
+)
+@pytest.mark.slow
+def test_ec2_has_refused_only_if_no_attempt_can_have_started_an_instance(
+    stubber: Any, errors: list[tuple[str, int]], verdict: str
+) -> None:
+    for code, status in errors:
+        stubber.add_client_error("run_instances", code, http_status_code=status)
+    with pytest.raises(ProviderError) as raised:
+        provider(ec2=EC2).launch("a", "script")
+    assert raised.value.verdict == verdict
+
+
+@pytest.mark.parametrize(("status", "verdict"), [(75, "busy"), (1, "")])
+def test_a_command_says_not_now_by_its_exit_status(status: int, verdict: str) -> None:
+    with pytest.raises(ProviderError) as raised:
+        provider(commands={"launch": f"exit {status}", "terminate": "true"}).launch("spot-0-a", "script")
+    assert raised.value.verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("words", "verdict"),
+    [
+        ("sbatch: error: Batch job submission failed: Resource temporarily unavailable", "busy"),
+        ("sbatch: error: Batch job submission failed: Unable to contact slurm controller (connect failure)", "busy"),
+        ("kex_exchange_identification: read: Connection reset by peer", "busy"),
+        ("sbatch: error: Batch job submission failed: Socket timed out on send/recv operation", ""),
+    ],
+)
+def test_sbatch_is_repeated_only_if_it_has_submitted_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, words: str, verdict: str
+) -> None:
+    (tmp_path / "sbatch").write_text(f"#!/bin/sh\necho '{words}' >&2; exit 1\n")
+    (tmp_path / "sbatch").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    with pytest.raises(ProviderError) as raised:
+        provider(slurm={}).launch("a", "script")
+    assert raised.value.verdict == verdict

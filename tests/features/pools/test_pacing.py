@@ -1,0 +1,91 @@
+"""A provider's "not now" delays hosts, and neither fails them nor costs an instance."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesos_actor.features.pools.pacing import Pace
+from mesos_actor.protocol.messages.hosts import RemovePool
+from mesos_actor.simulation.cluster.cloud import THROTTLED, Weather
+from mesos_actor.testing import InvariantViolation, SimCluster
+from tests.features.jobs.job_cluster import ask, data_of, rows
+from tests.features.pools.pool_cluster import apply, batch, has_finished, new_id, problems, restart_leader, with_pool
+
+HOSTS = 16
+
+
+def slow_provider() -> SimCluster:
+    """The launches take longer together than `call_timeout`, `idle_time` and `boot_timeout`."""
+    sim = with_pool(max=HOSTS)
+    sim.cloud.weather = Weather(boot_s=2, launches_per_s=0.3)
+    return sim
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_failover", [False, True])
+def test_a_gang_gets_each_of_its_hosts_once(has_failover: bool) -> None:
+    sim = slow_provider()
+    job = batch(sim, HOSTS, run_s=1, cpus=2, gang=True)
+    sim.until(lambda: len(sim.cloud.running) == 8)
+    if has_failover:
+        sim.run(0.9)
+        restart_leader(sim)
+
+    sim.until(lambda: has_finished(sim, job), within_s=90)
+    assert len(sim.cloud.instances) == HOSTS
+    assert 0 < sim.cloud.throttled_launches < 3 * HOSTS
+    assert not problems(sim)
+    sim.check()
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_queued_hosts_are_not_launched_for_a_pool_that_shrinks(is_removed: bool) -> None:
+    sim = slow_provider()
+    batch(sim, HOSTS, cpus=2, gang=True)
+    sim.until(lambda: sim.cloud.throttled_launches == 3)
+    if is_removed:
+        data_of(ask(sim, RemovePool(new_id(sim), "spot"), "cluster"))
+    else:
+        apply(sim, max=2)
+
+    sim.run(40)
+    assert len(sim.cloud.instances) == 5
+    assert not sim.cloud.running
+    assert not any(row["hosts"] for row in rows(sim, "pools/list"))
+    sim.check()
+
+
+def test_lists_and_terminations_are_repeated_too() -> None:
+    sim = with_pool()
+    sim.cloud.weather = Weather(boot_s=2, throttled_share=0.5)
+    job = batch(sim, 6, run_s=1)
+    for _ in range(30):
+        sim.run(2)
+        assert not problems(sim)
+    assert has_finished(sim, job)
+    assert not sim.cloud.running
+
+
+def test_a_provider_that_takes_no_call_for_minutes_is_a_problem() -> None:
+    sim = with_pool()
+    sim.cloud.weather.throttled_share = 1
+    sim.run(200)
+    assert problems(sim) == {"pool-list": THROTTLED}
+
+
+def test_an_instance_that_is_listed_minutes_late_ends_with_its_pool() -> None:
+    sim = with_pool(min=3, list_delay="5m")
+    sim.cloud.weather = Weather(dead_share=1, max_list_delay_s=290)
+    sim.until(lambda: len(sim.cloud.running) == 3)
+    data_of(ask(sim, RemovePool(new_id(sim), "spot"), "cluster"))
+    sim.run(320)
+    assert not sim.cloud.running
+    assert not rows(sim, "pools/list")
+
+
+def test_a_pool_that_takes_not_now_for_no_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Pace, "is_patient", lambda _pace, _now_us: False)
+    sim = slow_provider()
+    batch(sim, HOSTS, cpus=2, gang=True)
+    with pytest.raises(InvariantViolation, match="throttled launch"):
+        sim.run(10)

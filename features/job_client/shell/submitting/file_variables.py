@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from mesos_actor.features.job_client.shell.admitting.configuration import literal_words, start_of_script
+from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import shown
 
@@ -28,9 +29,11 @@ class FileVariables:
     def __init__(self, values: Mapping[str, str]) -> None:
         self._values = values
         self._used: set[str] = set()
+        self._has_items = False
 
     def fill(self, written: Any) -> Any:
         """Return a parsed file with its variables replaced. Raises InvalidInput, which begins with the key."""
+        self._has_items = _has_items(written)
         return self._fill(written, "", str)
 
     def refuse_unused(self, where: str) -> None:
@@ -73,7 +76,10 @@ class FileVariables:
     def _text(self, found: re.Match[str], escape: Escape) -> str:
         if found[2]:
             raise InvalidInput(f"{found[0]}: the only filters are int and float, and only for a key's whole value")
-        return escape(self._value(found[1]))
+        value = self._value(found[1])
+        if self._has_items and (placeholder := PLACEHOLDER.search(value)):  # these have no escape
+            raise InvalidInput(f"--var {found[1]}: a group with `each` would put its item in place of {placeholder[0]}")
+        return escape(value)
 
     def _number(self, found: re.Match[str]) -> float:
         text = self._value(found[1])
@@ -85,6 +91,12 @@ class FileVariables:
         if isinstance(number, float) and not math.isfinite(number):
             raise problem
         return number
+
+
+def _has_items(written: Any) -> bool:
+    if not (isinstance(written, dict) and isinstance(written.get("task"), list)):
+        return False
+    return any(isinstance(table, dict) and "each" in table for table in (*written["task"], written.get("defaults")))
 
 
 def _as_literal(value: str) -> str:

@@ -9,6 +9,7 @@ import pytest
 from mesos_actor import InvalidInput
 from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import MAX_HANDED_FOLDERS, batch_spec
 from mesos_actor.protocol import releases
@@ -88,3 +89,12 @@ def test_a_mistake_has_the_line_on_which_its_key_is_written(default: str, own: s
 def test_files_between_steps_wait_for_the_end_of_an_upgrade() -> None:
     assert releases.find_addition(batch_spec(steps())) == "hand_on"
     assert releases.find_addition(batch_spec({"name": "b", "defaults": {"shell": "x"}, "task": [{"name": "t"}]})) == ""
+
+
+def test_a_variable_is_refused_where_an_item_would_replace_a_part_of_it() -> None:
+    variables = FileVariables({"options": "{}"})
+    env = {"OPTIONS": "{{ var.options }}"}
+
+    assert variables.fill(steps(maker={"env": env}))["task"][0]["env"] == {"OPTIONS": "{}"}
+    with pytest.raises(InvalidInput, match="would put its item in place of {}"):
+        variables.fill(steps(maker={"each": ["a"]}, defaults={"env": env}))

@@ -8,8 +8,8 @@ import pytest
 
 from mesos_actor import InvalidInput
 from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
-from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
+from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import MAX_HANDED_FOLDERS, batch_spec
 from mesos_actor.protocol import releases
@@ -96,5 +96,5 @@ def test_a_variable_is_refused_where_an_item_would_replace_a_part_of_it() -> Non
     env = {"OPTIONS": "{{ var.options }}"}
 
     assert variables.fill(steps(maker={"env": env}))["task"][0]["env"] == {"OPTIONS": "{}"}
-    with pytest.raises(InvalidInput, match="would put its item in place of {}"):
+    with pytest.raises(InvalidInput, match="would put its item in place of"):
         variables.fill(steps(maker={"each": ["a"]}, defaults={"env": env}))

@@ -96,6 +96,18 @@ def test_a_service_cannot_come_before_one_whose_address_it_needs(cluster: Cluste
     assert live_jobs(cluster) == set()
 
 
+def test_a_folder_uses_another_roles_service_only_by_its_whole_name(cluster: Cluster) -> None:
+    Jobs(cluster.masters, key_dir=cluster.key_dir).apply({"name": "db", "shell": "true", "instances": 0}, role="prod")
+    migration = "name = 'migrate'\n[[task]]\nname = 't'\ncpus = 0.1\nshell = 'echo {{ service.NAME.host }}'\n"
+
+    write_folder(cluster, {"migrate": migration.replace("NAME", "db")})
+    assert "which only the role 'prod' has" in cluster.cli("apply", "jobs", "--role", "staging").err
+    assert live_jobs(cluster) == {"db.prod"}
+
+    write_folder(cluster, {"migrate": migration.replace("NAME", "db.prod")})
+    cluster.ok("apply", "jobs", "--role", "staging", "--dry-run")
+
+
 def test_a_canary_holds_back_what_follows(cluster: Cluster) -> None:
     keys = SERVICE + "env.TAG = '{{ var.tag }}'\nshell = 'exec sleep 999'\n"
     write_folder(cluster, {"1": f"name = 'api'\nupdate.canary = 1\n{keys}", "2": f"name = 'worker'\n{keys}"})

@@ -15,10 +15,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from mesos_actor.features.job_client.file_kinds import FileKind, kind_of_file
+from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.admitting import advice
 from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.job_client.shell.submitting.steps import Step, Survey
+from mesos_actor.features.jobs.summary import kind_of
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
@@ -94,11 +96,12 @@ def deploy(cluster: Connection, deployment: Deployment, options: Options) -> Ite
     _check_options(deployment, steps, options)
     _refuse_doubles(deployment, files)
 
-    survey = Survey(cluster, {step.name for step in steps}, lists_all=options.prune)
+    survey = Survey(cluster, {step.name for step in steps}, lists_all=deployment.is_folder)
     for step in steps:
         step.find(survey)
     if deployment.is_folder:
         _check_order(deployment, files)
+        _refuse_other_environments(deployment, files, survey, options.role)
     removals: list[Step] = []
     if options.prune:
         from mesos_actor.features.job_client.shell.submitting.pruning import find_removals
@@ -202,3 +205,23 @@ def _check_order(deployment: Deployment, files: Sequence[Sequence[Step]]) -> Non
                 "in the order of their names, so number them, as in 10-db.toml and 20-api.toml"
             )
         new_services |= {step.name: source for step in steps if step.kind == "service" and step.job is None}
+
+
+def _refuse_other_environments(
+    deployment: Deployment, files: Sequence[Sequence[Step]], survey: Survey, role: str
+) -> None:
+    """Raise InvalidInput if a bare name would lead from the folder's role to another role's service. A staging that
+    lacks its own database must not migrate that of production."""
+    if role == "*":
+        return
+
+    services = [job for job in survey.live_jobs if kind_of(job) == "service"]
+    own = {job["name"] for job in services if jobs.is_in_team(job, role)}
+    own |= {step.name for steps in files for step in steps if step.kind == "service"}
+    others = {job["name"]: job["roles"][0].partition("/")[0] for job in services if job["name"] not in own}
+    for source, steps in zip(deployment.files, files, strict=True):
+        for name in (name for step in steps for name in step.needed_services() if others.get(name, "*") != "*"):
+            raise InvalidInput(
+                f"{source.name} needs the service {name}, which only the role {others[name]!r} has. Add it to the "
+                f"folder, or write {name}.{others[name]} if you mean that one"
+            )

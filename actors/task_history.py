@@ -37,6 +37,10 @@ EVICTIONS: dict[str, str] = {
 }
 """The status message for each cause for which the cluster itself kills a task. Do not reword these: the history stores
 only the message, and its queries find the cause by that text (features/history/shell/job_sums.py)."""
+BEFORE_KILLER = "killed at the request of "
+"""The words before the name of a user who has killed a task. The history's queries find the name by them."""
+AFTER_KILLER = ", not of its job"
+"""The words after that name."""
 
 
 def note(history: list[Change], time_us: int, state: str, reason: str, message: str) -> None:
@@ -68,7 +72,7 @@ def complete(history: list[Change], state: str, reason: str, message: str) -> bo
 
 def with_killer(message: str, principal: str) -> str:
     """The status message of a task that was killed by `principal` rather than by its framework."""
-    text = EVICTIONS.get(principal) or f"killed at the request of {principal!r}, not of its job"
+    text = EVICTIONS.get(principal) or f"{BEFORE_KILLER}{principal!r}{AFTER_KILLER}"
     return f"{message}; {text}" if message else text
 
 

@@ -92,7 +92,8 @@ def jobs(
     Example: mesos-actor jobs --mine --state failed --since 12h
     """
     from mesos_actor.apps.cli.views.job_view import JOBS, with_history
-    from mesos_actor.features.job_client.shell.finding.listing import JobSelection, list_jobs
+    from mesos_actor.features.job_client.shell.finding.listing import list_jobs
+    from mesos_actor.features.jobs.selection import JobSelection
 
     if mine and owner:
         raise BadParameter("--mine and --owner both choose the owner; leave one out")

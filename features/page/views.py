@@ -464,6 +464,8 @@ def framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
     row = framework.row
     load = scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING)
     job: JobStanding = {
+        "framework_id": row.framework_id,
+        "principal": row.info.principal,
         "state": "removed" if row.unregistered_us else "active",
         "labels": row.info.labels,
         "outcome": row.outcome,

@@ -1,6 +1,6 @@
 """The JSON row types for the cluster as a whole: its status, offers, roles, quotas and time limits."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from mesos_actor.protocol.ids import AgentId, FrameworkId
 from mesos_actor.protocol.rows import Amounts, JsonObject
@@ -96,6 +96,8 @@ class QuotaRow(TypedDict):
     """What it and the roles below it hold or have reserved."""
     offered: dict[str, float]
     """What is in their unanswered offers."""
+    user_consumed: NotRequired[dict[str, dict[str, float]]]
+    """With `user_limits`: what each user holds there of these resources, in the jobs that you may see."""
 
 
 class TimeLimitRow(TypedDict):

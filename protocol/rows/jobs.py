@@ -68,8 +68,12 @@ class ProgressCounts(TypedDict):
 
 
 class JobStanding(TypedDict):
-    """The keys of a job's row that decide its kind and state. The web page has these without a query."""
+    """The keys of a job's row that decide its kind, its state and its lists. The web page has these without a query."""
 
+    framework_id: FrameworkId
+    """The job's id."""
+    principal: Principal
+    """Its owner."""
     state: Literal["active", "disconnected", "removed"]
     """Whether its scheduler is connected; `removed` once the job has ended."""
     labels: dict[str, str]
@@ -89,16 +93,12 @@ class JobStanding(TypedDict):
 class JobRow(JobStanding):
     """A job with its owner, state and resources: a row of the query `frameworks`."""
 
-    framework_id: FrameworkId
-    """The job's id."""
     number: int
     """The number in its id, which commands take too."""
     name: str
     """Its name, which need not be unique."""
     user: str
     """The Unix user that it names for its tasks, or empty."""
-    principal: Principal
-    """Its owner."""
     roles: list[Role]
     """The roles in which it gets resources."""
     hostname: str

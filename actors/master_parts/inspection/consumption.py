@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
@@ -25,15 +25,17 @@ Holding = tuple[str, Resources]
 
 
 def consumption(
-    roles: Collection[str], held: Iterable[Holding], totals: Iterable[Resources] = ()
+    roles: Collection[str], held: Iterable[Holding], totals: Iterable[Resources] = (), *, counts_reserved: bool = False
 ) -> dict[str, Counter[str]]:
     """Role -> thousandths of each scalar that it consumes, for each of `roles`: what it and the roles below it hold,
-    and what is reserved for them in the agents' `totals`. Reserved resources that are held count once."""
+    and what is reserved for them in the agents' `totals`. Reserved resources that are held count once: with
+    `counts_reserved` in `held`, and otherwise in `totals`."""
     sums: Counter[tuple[str, str, str]] = Counter()
     tops = {role.partition("/")[0] for role in roles}
     for holder, resources in held:
         for entry in resources.entries if holder.partition("/")[0] in tops else ():
-            sums[holder, "*" if entry.role == REVOCABLE else entry.role, entry.kind_name] += entry.scalar
+            reserved_for = "*" if counts_reserved or entry.role == REVOCABLE else entry.role
+            sums[holder, reserved_for, entry.kind_name] += entry.scalar
     for resources in totals:
         for entry in resources.entries:
             if entry.role != "*":
@@ -69,6 +71,7 @@ def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Ca
     quotas = view.cluster.quotas
     roles = {role for role in quotas if view.cluster.access.may_see_role(view.viewer.principal, role)}
     in_use = consumed(view.cluster, roles)
+    by_user = _consumed_by_user(view, {role for role in roles if quotas[role].user_limits})
     offered = consumption(
         roles, ((outstanding.offer.role, outstanding.offer.resources) for outstanding in view.offers.all())
     )
@@ -82,7 +85,24 @@ def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Ca
             "consumed": _numbers(in_use[role]),
             "offered": _numbers(offered[role]),
         }
+        if quota.user_limits:
+            row["user_consumed"] = {
+                user: _numbers(limited)
+                for user, of_user in by_user.items()
+                if (limited := {name: milli for name, milli in of_user[role].items() if name in quota.user_limits})
+            }
         yield role, row.copy, 1
+
+
+def _consumed_by_user(view: View, roles: Collection[str]) -> dict[str, dict[str, Counter[str]]]:
+    """User -> the `consumption` of that user's visible jobs. A limit for each user counts reserved resources too."""
+    held = defaultdict[str, list[Holding]](list)
+    for agent in view.cluster.agents.values() if roles else ():
+        for (framework_id, role), used in agent.used.items():
+            framework = view.cluster.frameworks.get(framework_id)
+            if framework is not None and view.viewer.sees(framework_id):
+                held[framework.info.principal].append((role, used))
+    return {user: consumption(roles, held[user], counts_reserved=True) for user in sorted(held)}
 
 
 def limit_in_the_way(view: View, info: FrameworkInfo, wanted: Iterable[Resources]) -> str:

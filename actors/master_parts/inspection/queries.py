@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
@@ -69,6 +69,7 @@ TASKS_PER_CANDIDATE = 16
 REPORTS_DUE_US = 30_000_000
 """How long a new leader waits for its agents before it says that the tasks of a removed framework have stopped."""
 _READ_THEIR_MATCH = ("why", "endpoints", "fit", "memory-share", "queue", "timeline", "shares")
+_AgentT = TypeVar("_AgentT", AgentEntry, AgentRecord)
 _NUMBER_OF = attrgetter("number")
 Candidate = tuple[str, Callable[[], Mapping[str, Any]] | None, int]
 """A possible row of a query: (position, function that builds the row or None if it does not match, cost in
@@ -108,6 +109,12 @@ class View(msgspec.Struct, frozen=True):
     behind_since_us: int = 0
     """The time since which the leader has been behind with its messages; 0: it keeps up."""
     user_backlog: Callable[[], UserBacklog] = UserBacklog
+    asked_agent_id: str = ""
+    """The host whose problems are asked for, if any."""
+
+    def asked_first(self, agents: Iterable[_AgentT]) -> list[_AgentT]:
+        """Order the hosts that share a problem. The problem's `agent_id` and its command are those of the first."""
+        return sorted(agents, key=lambda agent: agent.agent_id != self.asked_agent_id)
 
     def possible_hosts(self) -> list[PossibleHosts]:
         return [] if self.supply is None else self.supply.possible_hosts()

@@ -29,7 +29,7 @@ def of_addresses(view: View) -> Iterator[Problem]:
     since_us = view.now_us - SHOWN_US
     if not is_loopback(host_of(view.leader)) and (found := [agent for agent in agents if agent.is_on_loopback]):
         yield _problem(
-            found,
+            view.asked_first(found),
             "agent-loopback",
             "Other hosts cannot reach {}",
             f"The agent announces {host_of(found[0].info.address)}, so the endpoints of its tasks are wrong elsewhere.",
@@ -37,7 +37,7 @@ def of_addresses(view: View) -> Iterator[Problem]:
         )
     for found in _sharing(view, since_us)[:MAX_SHARED]:
         yield _problem(
-            found,
+            view.asked_first(found),
             "agent-address-shared",
             "{} announce the same address",
             f"The agents are on different hosts, but each announces {host_of(found[0].info.address)}, as containers "
@@ -48,7 +48,7 @@ def of_addresses(view: View) -> Iterator[Problem]:
         agent for agent in agents if len(agent.breaks) >= MIN_BREAKS and agent.breaks[-MIN_BREAKS][0] > since_us
     ]
     if breaking:
-        yield _of_breaks(breaking, since_us)
+        yield _of_breaks(view.asked_first(breaking), since_us)
 
 
 def _sharing(view: View, since_us: int) -> list[list[AgentEntry]]:

@@ -38,5 +38,5 @@ def of_checkpoints(view: View) -> Iterator[Problem]:
             remedy="Add one permanent agent before the hosts' end time. It needs disk space, but hardly any cpus.",
             command=start_agent_command(view),
             count=len(ending),
-            agent_id=ending[0].agent_id,
+            agent_id=view.asked_first(ending)[0].agent_id,
         )

@@ -120,7 +120,8 @@ def of_agents(view: View) -> Iterator[Problem]:
     cluster = view.cluster
     away: list[AgentEntry] = []
     conditions: dict[str, list[tuple[AgentEntry, Condition]]] = {}
-    for agent in [agent for agent in cluster.agents.values() if agent.conditions or not agent.connected]:
+    troubled = (agent for agent in cluster.agents.values() if agent.conditions or not agent.connected)
+    for agent in view.asked_first(troubled):
         if agent.connected:
             for condition in agent.conditions:
                 conditions.setdefault(condition.kind, []).append((agent, condition))
@@ -201,6 +202,7 @@ def _slow_hosts(view: View) -> Iterator[Problem]:
 
 
 def _of_slowness(view: View, speeds: SlowHosts, slow: list[AgentId], part: str, samples: str, remedy: str) -> Problem:
+    slow = [agent.agent_id for agent in view.asked_first(view.cluster.agents[agent_id] for agent_id in slow)]
     names = [view.cluster.agents[agent_id].info.hostname for agent_id in slow]
     figure = timings_text(speeds.timings[slow[0]])
     return Problem(
@@ -264,7 +266,7 @@ def _unreachable(view: View, superseded: Container[AgentId], unlisted: Container
         for agent in lost
         if not (agent.cordon and agent.cordon.drain) and not cluster.schedule.is_down(agent.info)
     ]
-    lost = [agent for agent in lost if agent.agent_id not in unlisted]
+    lost = view.asked_first(agent for agent in lost if agent.agent_id not in unlisted)
     causes = {agent_id: kind for agent_id, kind in cluster.absences.items() if agent_id not in superseded}
     for cause, absence in _ABSENCES.items():
         if absent := [agent for agent in lost if causes.get(agent.agent_id) == cause]:
@@ -346,7 +348,7 @@ def _slow_drains(view: View) -> Iterator[Problem]:
     draining = (
         agent for agent in view.cluster.vacating.values() if agent.deadline_us and agent.connected and not agent.drained
     )
-    if slow := [agent for agent in draining if view.now_us > agent.deadline_us + DRAIN_GRACE_US]:
+    if slow := view.asked_first(agent for agent in draining if view.now_us > agent.deadline_us + DRAIN_GRACE_US):
         names = [agent.info.hostname for agent in slow]
         tasks = sum(len(agent.tasks) for agent in slow)
         yield Problem(

@@ -162,8 +162,9 @@ def _of_limits(view: View) -> Iterator[Problem]:
             )
 
 
-def _problems(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candidate]:
-    return [(str(place), asdict(problem).copy, 1) for place, problem in enumerate(problems(view)) if place > after]
+def _problems(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:
+    found = problems(replace(view, asked_agent_id=match.get("agent_id", "")))
+    return [(str(place), asdict(problem).copy, 1) for place, problem in enumerate(found) if place > after]
 
 
 def _status(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candidate]:

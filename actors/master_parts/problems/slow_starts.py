@@ -35,7 +35,7 @@ def of_slow_starts(view: View) -> Iterator[Problem]:
                 by_framework.setdefault(framework_id, []).append(hanging)
 
     for framework_id, found in by_framework.items():
-        first = min(found, key=lambda hanging: hanging.since_us)
+        first = min(found, key=lambda hanging: (hanging.agent.agent_id != view.asked_agent_id, hanging.since_us))
         count = sum(len(hanging.task_ids) for hanging in found)
         hosts = sorted({hanging.agent.info.hostname for hanging in found})
         causes = dict.fromkeys(quoted(hanging.text) for hanging in (first, *found))

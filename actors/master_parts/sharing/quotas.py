@@ -127,11 +127,9 @@ class Quotas(TermPart):
         changes = [quota for quota in changes if quota != self.cluster.quotas.get(quota.role, Quota(quota.role))]
         for quota in changes:
             self.cluster.changes.note(("role", quota.role))
-            cause = (
-                f"role {quota.role}, guarantees {amounts_text(quota.guarantees)}, limits {amounts_text(quota.limits)}"
-            )
-            if quota.user_limits:
-                cause += f", for each user {amounts_text(quota.user_limits)}"
+            parts = {"guarantees": quota.guarantees, "limits": quota.limits, "for each user": quota.user_limits}
+            texts = [f"{name} {amounts_text(amounts)}" for name, amounts in parts.items() if amounts]
+            cause = f"role {quota.role}, {', '.join(texts) or 'no quota'}"
             self.journal.add(ctx, "quota-set", f"requested by '{operation.principal}': {cause}")
         if changes:
             self.cluster.quotas = updated(self.cluster.quotas, changes)

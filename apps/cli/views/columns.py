@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from mesos_actor.apps.terminal.cells import Quantity, age, amount, duration, usage
 from mesos_actor.apps.terminal.table import WIDE, Column, RowT
 from mesos_actor.features.jobs.summary import submitted_kind
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.resources.amounts import scalars
 from mesos_actor.protocol.resources.text import amount_text
 
 if TYPE_CHECKING:
@@ -22,19 +23,6 @@ if TYPE_CHECKING:
 
 OWN_COLUMNS = {"cpus": 0, "mem": 0, "gpus": 1, "disk": 4}
 """The resources that have a column of their own, and its `optional` rank."""
-
-
-def scalars(resources: Mapping[str, Any] | None) -> dict[str, float]:
-    """Return the scalar resources of a row's field by name, with reserved ones such as `cpus(web)` added in.
-    Revocable ones are kept apart, as `cpus_revocable`."""
-    found: dict[str, float] = {}
-    for key, value in (resources or {}).items():
-        if not isinstance(value, str):
-            name = key.partition("(")[0]
-            if key.endswith("(/revocable)"):
-                name += "_revocable"
-            found[name] = found.get(name, 0) + value
-    return found
 
 
 def amounts(resources: Mapping[str, float | str]) -> str:

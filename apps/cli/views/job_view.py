@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from mesos_actor.apps.cli.output import print_object
-from mesos_actor.apps.cli.views.columns import ends_in, progress_of, resource_columns, scalars, task_reason
+from mesos_actor.apps.cli.views.columns import ends_in, progress_of, resource_columns, task_reason
 from mesos_actor.apps.cli.views.queue_view import queue_text, starts_in
 from mesos_actor.apps.terminal.cells import age, amount, cpu_time, duration, size
 from mesos_actor.apps.terminal.style import Style
@@ -38,6 +38,7 @@ from mesos_actor.features.jobs.summary import (
     state_of,
 )
 from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.resources.amounts import scalars
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 lazy from mesos_actor.protocol.suggestions import command

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import CLUSTER, AsJson
 from mesos_actor.apps.cli.output import print_object
-from mesos_actor.apps.cli.views.columns import scalars
 from mesos_actor.apps.terminal.cells import age, printable, usage
 from mesos_actor.apps.terminal.listing import watchable
 from mesos_actor.apps.terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
 from mesos_actor.apps.terminal.table import VIEW
 from mesos_actor.features.jobs.summary import away_text
+from mesos_actor.protocol.resources.amounts import scalars
 from mesos_actor.runtime.connection import Connection
 
 if TYPE_CHECKING:

@@ -8,14 +8,15 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from mesos_actor.actors.master_parts.problems.problem import counted, named
-from mesos_actor.apps.cli.events import event_texts, holder_text
+from mesos_actor.actors.master_parts.problems.problem import counted
+from mesos_actor.apps.cli.events import event_texts, holder_text, local_time
 from mesos_actor.apps.cli.output import age, print_rows, printable
 from mesos_actor.apps.cli.views.columns import REFUSALS, agent_state, ends_in, progress_of
 from mesos_actor.apps.cli.views.queue_view import queue_text
 from mesos_actor.apps.cli.views.status_view import lines_of_problem
 from mesos_actor.apps.terminal.style import Style
-from mesos_actor.features.jobs.summary import AGAIN_LABEL, RESTORE_ADVICE, away_text, count_waiting, submitted_kind
+from mesos_actor.features.jobs import waits
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, RESTORE_ADVICE, count_waiting, submitted_kind
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE
@@ -27,8 +28,8 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
 
 
-MAX_TEXTS = 3
-"""The most different texts that are shown for one kind of reason."""
+MAX_FETCHES = 3
+"""The most hosts and fetches that are named for the tasks that have not started yet."""
 
 
 def print_answer(
@@ -48,22 +49,17 @@ def print_answer(
     for problem in problems:
         command = "" if problem["command"].startswith("mesos-actor why") else problem["command"]
         print(*lines_of_problem({**problem, "command": command}, style), "", sep="\n")
-    refusals = [row for row in rows if row["kind"] == "agent"]
-    # A scheduler suppresses offers while it has nothing to launch. Then the hosts are not the cause of anything.
-    is_content = bool(refusals) and all(row["reason"] == "suppressed" for row in refusals)
-    quota = next((row["text"] for row in refusals if row["reason"] == "quota"), "")
-    if first["kind"] == "framework":
-        quota = first.get("limit") or quota
+    refusals = waits.refusals_in(rows)
 
     for row in rows:
-        for text in _sentences(row, is_content, quota, len(fetching)):
+        for text in _sentences(row, refusals, len(fetching)):
             indent = " " * (len(text) - len(text.lstrip(" ")))
             print(indent + f"\n{indent}  ".join(style.wrap(printable(text.strip()), len(indent) + 2)))
-    if first["kind"] == "framework" and first["state"] != "removed" and not is_content:
+    if first["kind"] == "framework" and first["state"] != "removed" and not waits.is_content(refusals):
         if in_full or not refusals:
             print_rows(refusals, REFUSALS, as_json=False, empty="no host refuses the job now")
         else:
-            for line in _reasons_with_hosts(refusals):
+            for line in waits.reasons_with_hosts(refusals):
                 print(*style.wrap(printable(line)), sep="\n  ")
     if recent := [event for row in rows for event in _events_of(row)]:
         print("recent events:", *event_texts(recent, style, names, sums_up=not in_full), sep="\n")
@@ -72,10 +68,10 @@ def print_answer(
 def _print_fetches(fetching: Sequence[TaskRow]) -> None:
     """Print how far the images and files have come for which these tasks wait."""
     counts = Counter((task["hostname"], task["message"]) for task in fetching)
-    for (host, progress), count in counts.most_common(MAX_TEXTS):
+    for (host, progress), count in counts.most_common(MAX_FETCHES):
         tasks = counted(count, "task has", "tasks have")
         print(printable(f"{tasks} not started yet, because {host} is {progress}."))
-    if len(counts) > MAX_TEXTS:
+    if len(counts) > MAX_FETCHES:
         print(f"Further tasks wait likewise; see: {command('show', id_number(fetching[0]['framework_id']))}")
 
 
@@ -86,7 +82,8 @@ def waiting_reason(rows: Sequence[Explanation]) -> str:
         return "the job has ended"
 
     refusals = [row for row in rows if row["kind"] == "agent" and row["reason"] != "suppressed"]
-    reason = job.get("paused") or job.get("limit") or next(_reasons_with_hosts(refusals), "the job has not started yet")
+    of_hosts = next(waits.reasons_with_hosts(refusals), "the job has not started yet")
+    reason = job.get("paused") or job.get("limit") or of_hosts
     if queue := job.get("queue"):
         return f"place {queue['place']:,} in the queue. {reason}"
     return reason
@@ -96,31 +93,6 @@ def _events_of(row: Explanation) -> list[JsonObject]:
     if row["kind"] == "framework" or row["kind"] == "host" or row["kind"] == "forgotten-task":
         return row.get("events", [])
     return []
-
-
-def _reasons_with_hosts(refusals: Sequence[HostRefusal]) -> Iterator[str]:
-    """Yield each reason once, with its hosts. The hosts that lack least come first, and excluded hosts last."""
-    has_roles = len({row["role"] for row in refusals}) > 1
-    by_reason: dict[str, dict[str, list[str]]] = {}
-    for row in sorted(sorted(refusals, key=_lack), key=lambda row: row["reason"] == "constraint"):
-        text = row["text"] + (f". To fix: {row['advice']}" if "advice" in row else "")
-        if has_roles:
-            text = f"in role '{row['role']}', {text}"
-        by_reason.setdefault(row["reason"], {}).setdefault(text, []).append(row["hostname"])
-
-    for reason, hosts_by_text in by_reason.items():
-        groups = list(hosts_by_text.items())
-        for text, hosts in groups[:MAX_TEXTS]:
-            yield f"On {named(hosts)} ({reason}): {text}"
-        others = [host for _, hosts in groups[MAX_TEXTS:] for host in hosts]
-        if others:
-            yield f"On {named(others)} ({reason}): likewise; --all lists every host"
-
-
-def _lack(row: HostRefusal) -> tuple[float, ...]:
-    """Orders hosts: those that could take the task after others have ended come first, by what must be freed."""
-    missing = row.get("missing", {})
-    return (not row.get("holders"), len(missing), *(missing[name] for name in sorted(missing)))
 
 
 def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[str]:
@@ -161,27 +133,20 @@ def _progress(framework: JobRow, is_content: bool, fetching: int) -> Iterator[st
         yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."
 
 
-def _job_sentences(job: ExplainedJob, is_content: bool, quota: str, fetching: int) -> Iterator[str]:
+def _job_sentences(job: ExplainedJob, refusals: Sequence[HostRefusal], fetching: int) -> Iterator[str]:
+    is_content = waits.is_content(refusals)
     text = "It asks for no resources now" if is_content and "mesos-actor/kind" in job["labels"] else job["text"]
     yield f"job {job['name']} ({job['number']}): {text[:1].lower()}{text[1:]}."
     if "queue" in job:
         yield f"The job has {queue_text(job['queue'], time.time())}."
     yield from _progress(job, is_content, fetching)
-    yield from job.get("declined", ())
-    if hosts := job.get("kept_on"):
-        yield f"Capacity is kept for the service's instances that are down, being updated or moving, on {named(hosts)}."
-    if unexplained := job.get("unexplained_hosts"):
-        yield f"The hosts below are a sample; --all also looks at the other {unexplained:,}."
-    if quota:
-        yield f"A quota holds the job back: {quota}."
-    if away := away_text(job):
-        yield away
+    yield from waits.obstacles_of(job, refusals)
 
 
-def _sentences(row: Explanation, is_content: bool, quota: str, fetching: int) -> Iterator[str]:
+def _sentences(row: Explanation, refusals: Sequence[HostRefusal], fetching: int) -> Iterator[str]:
     match row["kind"]:
         case "framework":
-            yield from _job_sentences(row, is_content, quota, fetching)
+            yield from _job_sentences(row, refusals, fetching)
         case "task":
             job = f"{row['framework_name']} ({id_number(row['framework_id'])})"
             yield f"task {row['task_id']} of {job} is {row['state'].lower()} on {row['hostname'] or '-'}:"
@@ -194,6 +159,8 @@ def _sentences(row: Explanation, is_content: bool, quota: str, fetching: int) ->
             where = f"host {row['hostname']}"
             tasks = row.get("tasks", 0)
             yield f"{where} is {agent_state(row)}{reason} and has {tasks} {'task' if tasks == 1 else 'tasks'}"
+            if cordon and (deadline_ms := cordon.get("drain", {}).get("deadline_ms")):
+                yield f"The drain's deadline is {local_time(cordon['since_us'] + deadline_ms * 1_000)}."
         case "holder":
             yield holder_text(row)
         case "refused-launch":

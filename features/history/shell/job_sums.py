@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Mapping
 from typing import Any
 
-from mesos_actor.actors.task_history import EVICTIONS
+from mesos_actor.actors.task_history import AFTER_KILLER, BEFORE_KILLER, EVICTIONS
 from mesos_actor.features.jobs.ends import REQUEUE_STATUS
 from mesos_actor.features.jobs.report.sums import LIMIT_CAUSES, MAX_USES
 from mesos_actor.protocol.messages.history import REQUEUED
@@ -77,13 +77,16 @@ SELECT json_group_array(json_array(framework_id, state, reason, text, mem_bytes,
 
 _EVICTORS = {PREEMPTION: "a preemption", DRAIN: "a drain", SHUTDOWN: "a stop of the host", VOLUME_MOVE: "a volume move"}
 _EVICTED = " ".join(f"WHEN instr(message, '{EVICTIONS[name]}') THEN '{text}'" for name, text in _EVICTORS.items())
-# The history does not say who has asked for any other kill, but a later attempt shows that it was no cancellation.
+_FROM_KILLER = f"substr(message, instr(message, '{BEFORE_KILLER}') + {len(BEFORE_KILLER)})"
+_KILLER = f"trim(substr({_FROM_KILLER}, 1, instr({_FROM_KILLER}, '{AFTER_KILLER}') - 1), char(39))"  # without quotes
+# Only a later attempt shows that any other kill was no cancellation.
 _INTERRUPTION = f"""CASE
     WHEN reason = '{REQUEUED}' AND exit_status = {REQUEUE_STATUS} THEN 'an exit with {REQUEUE_STATUS}'
     WHEN reason = '{REQUEUED}' THEN 'the time limit'
     WHEN reason = '{Reason.EXIT_STATUS_UNKNOWN}' THEN 'a lost host'
     WHEN state IN ('FAILED', 'ERROR') THEN NULL
     {_EVICTED}
+    WHEN launched_us < newest_us AND instr(message, '{BEFORE_KILLER}') THEN 'a kill at the request of ' || {_KILLER}
     WHEN launched_us < newest_us THEN CASE state WHEN 'KILLED' THEN 'a requeue or another rank' ELSE 'a lost host' END
 END"""
 # Only the ids of later attempts end in two numbers. That test is far cheaper than INSTANCE.

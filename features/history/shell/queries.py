@@ -210,9 +210,15 @@ def _has_words(request: ReadHistory, text: str, values: dict[str, Any]) -> list[
     item = f"CASE WHEN {_is_own(request.command_roles, 'command_roles', values)} THEN item ELSE '' END"
     conditions = []
     for at, (whole, part) in enumerate(words):
-        values[f"word_{at}"] = part or f" {whole} "
-        conditions.append(f"instr(lower(' ' || task_id || ' ' || {item} || ' '), lower(:word_{at}))")
+        values[f"word_{at}"] = f"*{''.join(map(_in_any_case, part or f' {whole} '))}*"
+        conditions.append(f"(' ' || task_id || ' ' || {item} || ' ') GLOB :word_{at}")
     return conditions
+
+
+def _in_any_case(character: str) -> str:
+    """Return the pattern of GLOB for a character in any case. SQLite's own `lower` and LIKE know only ASCII."""
+    cases = sorted(case for case in {character, character.lower(), character.upper()} if len(case) == 1)
+    return f"[{''.join(cases)}]" if len(cases) > 1 or character in "*?[" else character
 
 
 def _tasks(where: str, may_read: str) -> tuple[dict[str, str], str]:

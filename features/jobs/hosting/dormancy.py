@@ -10,18 +10,20 @@ the agent comes without the task or is given up.
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, on_event, timer
+from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, number_position
 from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.actors.master_parts.offers import constraints_error
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.actors.master_parts.state.registry_client import Operation
 from mesos_actor.features.jobs.hosting.processes import SchedulerProcesses
 from mesos_actor.features.jobs.hosting.requests import Jobs
-from mesos_actor.protocol.ids import FrameworkId, is_sidecar
+from mesos_actor.protocol.ids import FrameworkId, id_number, is_sidecar
 from mesos_actor.protocol.messages.jobs import JobWait, ReportWait, is_batch
 from mesos_actor.protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait
 from mesos_actor.protocol.releases import Release, parse_release
@@ -29,6 +31,8 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.rules import demands_error
 
+DEPENDENTS_QUERY = "jobs/dependents"
+"""The query for the batches that await the end of the job `framework_id`."""
 MAX_WRITES = 32
 """The most waits of dormant jobs that are being written to the registry at one time."""
 RETRY_US = 60 * SECOND_US
@@ -61,6 +65,13 @@ class DormantJobs:
         self._dependents: dict[FrameworkId, dict[FrameworkEntry, None]] = {}
         #: those of them whose wait is not in the registry
         self._unstored: OrderedDict[FrameworkId, None] = OrderedDict()
+        term.operators.add_query(DEPENDENTS_QUERY, (self._list_dependents, number_position))
+
+    def _list_dependents(self, _view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+        dependents = self._dependents.get(FrameworkId(match.get("framework_id", "")), ())
+        for number, job in sorted((id_number(job.framework_id), job) for job in dependents):
+            if number > after:
+                yield str(number), {"framework_id": job.framework_id, "number": number, "name": job.info.name}.copy, 1
 
     @on_event("framework_loaded")
     def recover(self, ctx: Context, framework: FrameworkEntry) -> None:

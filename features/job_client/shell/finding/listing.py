@@ -6,26 +6,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from mesos_actor.features.job_client.shell.finding.lookup import distinct, id_lists, is_rerun, read_ended_jobs
-from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL, has_ended, kind_of, state_of
-from mesos_actor.protocol.task_state import ENDED_JOB_STATES
+from mesos_actor.features.jobs.selection import JobSelection
+from mesos_actor.features.jobs.summary import AGAIN_LABEL, has_ended, kind_of, state_of
 from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.jobs import JobRow
-
-
-class JobSelection(NamedTuple):
-    """A filter that selects the jobs to list. An empty field selects all."""
-
-    owner: str = ""
-    state: str = ""
-    since_us: int = 0
-    until_us: int = 0
-    """The period in which they ended. A period without an end includes the live jobs."""
-
-    def has_live(self, job: JobRow) -> bool:
-        """Whether this live job is selected."""
-        return self.owner in ("", job["principal"]) and self.state in ("", state_of(job)) and not self.until_us
 
 
 class JobList(NamedTuple):
@@ -42,19 +28,16 @@ async def list_jobs(client: Client, selection: JobSelection, most_ended: int) ->
     Raises Unavailable."""
     all_live = [job for job in await client.query("frameworks") if not has_ended(job)]
     live = list(filter(selection.has_live, all_live))
-    if selection.state not in ("", *ENDED_JOB_STATES):
+    if not selection.has_ended_jobs():
         return JobList(live, has_more=False, reruns={})
 
-    match = {name: str(value) for name, value in selection._asdict().items() if value}
+    match = selection.match()
     ended = await read_ended_jobs(client, match, most_ended and most_ended + 1)
     has_more = 0 < most_ended < len(ended)
     if has_more:
         ended.pop()
 
-    with_live_run = {job["labels"].get(CRON_LABEL) for job in live}
-    cron_jobs = [job for job in all_live if kind_of(job) == "cron" and job["framework_id"] not in with_live_run]
-    cron_jobs = [job for job in cron_jobs if selection.owner in ("", job["principal"])]
-    ended += await _read_related(client, "cron_ids", cron_jobs, match | {"latest_runs": ""})
+    ended += await _read_related(client, "cron_ids", selection.cron_ids(all_live), match | {"latest_runs": ""})
     ended.sort(key=lambda job: job.get("since_us", 0), reverse=True)
     return JobList(distinct([*live, *ended]), has_more, await _find_reruns(client, ended, all_live))
 
@@ -63,15 +46,15 @@ async def _find_reruns(client: Client, ended: Sequence[JobRow], live: Sequence[J
     unfinished = [job for job in ended if kind_of(job) == "batch" and state_of(job) != "finished"]
     by_id: dict[str, JobRow] = {job["framework_id"]: job for job in unfinished}
     reruns: dict[str, int] = {}
-    for later in (*live, *await _read_related(client, "reruns_of", unfinished, {})):
+    for later in (*live, *await _read_related(client, "reruns_of", list(by_id), {})):
         earlier = by_id.get(later["labels"].get(AGAIN_LABEL, ""))
         if earlier is not None and is_rerun(later, earlier):
             reruns[earlier["framework_id"]] = later["number"]
     return reruns
 
 
-async def _read_related(client: Client, relation: str, jobs: Sequence[JobRow], match: dict[str, str]) -> list[JobRow]:
+async def _read_related(client: Client, relation: str, job_ids: Sequence[str], match: dict[str, str]) -> list[JobRow]:
     found = []
-    for ids in id_lists([job["framework_id"] for job in jobs]):
+    for ids in id_lists(job_ids):
         found += await read_ended_jobs(client, match | {relation: ids})
     return found

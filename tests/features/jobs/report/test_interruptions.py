@@ -28,6 +28,7 @@ CAUSES: dict[str, Callable[[SimCluster], object]] = {
     "a stop of the host": lambda sim: sim.agents[0].reboot(down_s=5),
     "a lost host": cut_power,
     "a requeue or another rank": lambda sim: type_command(sim, "requeue train"),
+    "a kill at the request of ann": lambda sim: type_command(sim, "kill train.0"),
     "the time limit": lambda sim: type_command(sim, "update train --time-limit 40s"),
 }
 

@@ -241,9 +241,8 @@ class Autoscaler(HostSupply):
 
     def _admit(self, life: Lifecycle, hosts: list[PoolHost], now_us: int) -> tuple[dict[str, PoolHost], list[str]]:
         """Return the new records of the queued hosts whose turn it is, by name, and the invitations that they lack."""
-        pool = life.pool
         queued = [host for host in hosts if host.is_queued]
-        certain_us = now_us + (pool.call_timeout_ms + pool.list_delay_ms) * 1_000
+        certain_us = now_us + life.pool.call_timeout_ms * 1_000 + life.list_delay_us
 
         admitted = {}
         invitations = []

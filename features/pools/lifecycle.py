@@ -6,7 +6,8 @@ These rules keep money safe:
    turned it away. So a new leader knows every instance that may exist. Until its turn, a host is queued.
 2. Every recorded host counts towards `max`, also one whose launch has failed: it may exist all the same.
 3. A host is stopped if it does not join in time, if its agent is gone, or if its instance has vanished.
-4. A provider may list an instance late. Its answers about a host are believed only from the host's `certain_us` on.
+4. A provider may list an instance late. That it knows no instance of a host is believed only from the host's
+   `certain_us` on. Its word that it has ended the instance is believed at once.
 5. A stopping host is terminated again and again, and forgotten when a later list lacks it.
 6. A listed host without a record, as after a restore, is recorded. One whose name this cluster did not make is ignored.
 7. Nothing is started while listing fails, or during the back-off after a failure.
@@ -25,6 +26,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.problems.obstacles import AnyAgent
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
+from mesos_actor.features.pools.list_delay import list_delay_us
 from mesos_actor.features.pools.names import is_own
 from mesos_actor.features.pools.pacing import Pace
 from mesos_actor.protocol.backoff import Backoff
@@ -63,12 +65,13 @@ LISTING: tuple[ProviderAction, str] = ("list", "")
 
 
 class Answer(NamedTuple):
-    """The result of a call to a provider of hosts: when it was made and answered, and its error."""
+    """The result of a call to a provider of hosts: when it was made and answered, and what `ProviderAnswer` says."""
 
     asked_us: int
     answered_us: int
     error: str
     verdict: ProviderVerdict
+    instance_id: str = ""
 
 
 class Lifecycle:
@@ -78,6 +81,7 @@ class Lifecycle:
 
     def __init__(self, cluster_id: str, record: PoolRecord) -> None:
         self.record = record
+        self.list_delay_us = list_delay_us(record.pool)
         self.answers: dict[tuple[ProviderAction, str], Answer] = {}
         """(action, host) -> the latest answer"""
         self._cluster_id = cluster_id
@@ -111,10 +115,21 @@ class Lifecycle:
             self._pending.pop(LISTING, None)
             self._listed = None
             self._listed_us = 0
+            self.list_delay_us = list_delay_us(record.pool)
 
         self.record = record
-        known = {"", *(host.name for host in self.hosts)}
+        known = {"", *(host.name for host in self.hosts), *self._find_just_ended()}
         self.answers = {(action, host): answer for (action, host), answer in self.answers.items() if host in known}
+
+    def _find_just_ended(self) -> set[str]:
+        """Return the hosts whose instances the provider has ended, and which a lagging list may show all the same."""
+        return {
+            host
+            for (action, host), answer in self.answers.items()
+            if action == "terminate"
+            and answer.instance_id
+            and self._listed_us <= answer.answered_us + self.list_delay_us
+        }
 
     # -- calls
 
@@ -123,7 +138,10 @@ class Lifecycle:
         self._pending[action, host] = now_us
         if action == "launch":
             self.answers.pop((action, host), None)  # that an earlier call had no effect says nothing about this one
-        return CallProvider(self._cluster_id, self.pool, action, host, now_us)
+
+        launch = self.answers.get(("launch", host))
+        instance_id = launch.instance_id if launch else ""
+        return CallProvider(self._cluster_id, self.pool, action, host, now_us, instance_id=instance_id)
 
     def end_call(self, answer: ProviderAnswer, now_us: int) -> None:
         """Take the port's answer, unless the call was of an earlier term."""
@@ -143,7 +161,7 @@ class Lifecycle:
                 self.answers[key] = Answer(answer.asked_us, now_us, "", answer.verdict)
             return
 
-        self.answers[key] = Answer(answer.asked_us, now_us, answer.error, answer.verdict)
+        self.answers[key] = Answer(answer.asked_us, now_us, answer.error, answer.verdict, answer.instance_id)
         if answer.action == "list" and not answer.error:
             self._listed_us = answer.asked_us
             self._listed = None
@@ -282,7 +300,7 @@ class Lifecycle:
             return host
 
         is_refused = host.is_refused or (host.phase == "starting" and bool(launch.error))
-        certain_us = 0 if launch.verdict else launch.answered_us + self.pool.list_delay_ms * 1_000
+        certain_us = 0 if launch.verdict else launch.answered_us + self.list_delay_us
         return replace(host, certain_us=certain_us, is_refused=is_refused)
 
     def _find_failure(self, host: PoolHost, now_us: int) -> str:
@@ -326,9 +344,9 @@ class Lifecycle:
             return True
 
         last = self.answers.get(("terminate", host.name))
-        if last is None or last.asked_us < host.certain_us or self._is_being_asked(host):
+        if last is None or self._is_being_asked(host) or self._listed_us < last.answered_us:
             return False
-        if self._listed_us < last.answered_us:
+        if last.asked_us < host.certain_us and not last.instance_id:
             return False
         if self._listed is None:  # the provider cannot list, so its `terminate` is believed
             return not last.error
@@ -336,7 +354,7 @@ class Lifecycle:
 
     def find_strays(self, agents: Mapping[str, AnyAgent], now_us: int) -> list[PoolHost]:
         """Return records for the listed hosts that have none. One whose agent may still return gets time for that."""
-        unknown = sorted((self._listed or frozenset()) - {host.name for host in self.hosts})
+        unknown = sorted((self._listed or frozenset()) - {host.name for host in self.hosts} - self._find_just_ended())
         allowed_count = MAX_POOL_HOSTS - len(self.hosts)
         return [
             PoolHost(name, "running" if name in agents else "starting", now_us, now_us)

@@ -7,6 +7,7 @@ from typing import Any, ClassVar, Literal
 import msgspec
 
 from mesos_actor.features.jobs.specs.conversion import convert
+from mesos_actor.features.pools.list_delay import default_list_delay_ms
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.hosts import Pool
@@ -16,9 +17,6 @@ from mesos_actor.protocol.validation.hosts import pool_error
 
 class ProviderTable(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The base class of a provider's settings in a pool's file."""
-
-    LIST_DELAY: ClassVar[str] = "10s"
-    """The default of the pool's `list_delay`."""
 
     def location(self) -> str:
         """The settings that say where instances are. They cannot change while there are some."""
@@ -74,8 +72,6 @@ class Ec2Table(ProviderTable, frozen=True):
     describes the keys.
     """
 
-    LIST_DELAY: ClassVar[str] = "5m"
-    """AWS says to allow some minutes ("Eventual consistency in the Amazon EC2 API")."""
     MAX_SETUP_BYTES: ClassVar[int] = 14 << 10
     """The largest setup script. EC2 takes 16 KiB of user data, and the line that joins needs a part."""
 
@@ -153,7 +149,7 @@ def read_pool(data: Any) -> Pool:
         lifetime_ms=duration_ms(file.lifetime, "lifetime"),
         boot_timeout_ms=duration_ms(file.boot_timeout, "boot_timeout"),
         call_timeout_ms=duration_ms(file.call_timeout, "call_timeout"),
-        list_delay_ms=duration_ms(file.list_delay or table.LIST_DELAY, "list_delay"),
+        list_delay_ms=duration_ms(file.list_delay or f"{default_list_delay_ms(provider)}ms", "list_delay"),
         provider=f"{provider} {table.location()}".strip(),
         file=msgspec.json.encode(data).decode(),
     )

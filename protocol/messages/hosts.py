@@ -194,7 +194,7 @@ class Pool(Value, frozen=True):
     provider: Id[str] = ""
     """Its kind, and after a space where it keeps instances."""
     file: Text = ""
-    """The operator's file as JSON. Only the port reads it."""
+    """The operator's file as JSON."""
 
 
 class PoolHost(Value, frozen=True):
@@ -270,6 +270,8 @@ class ProviderAnswer(Message, frozen=True):
     listed: tuple[str, ...] | None = None
     """The hosts that have instances, if the provider can list them."""
     verdict: ProviderVerdict = ""
+    instance_id: str = ""
+    """The provider's id of the instance that the call has certainly started or ended. Empty: it names none."""
 
 
 class CallProvider(Message, frozen=True):
@@ -282,6 +284,8 @@ class CallProvider(Message, frozen=True):
     asked_us: int
     secret: bytes = b""
     """For a launch: the key of the host's invitation."""
+    instance_id: str = ""
+    """For a termination: the id with which the host's launch was answered, if this leader knows it."""
 
     @property
     def deadline_us(self) -> int:

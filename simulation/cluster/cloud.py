@@ -31,9 +31,11 @@ class Weather(msgspec.Struct):
     boot_s: float = 30
     max_call_s: float = 0.5
     max_list_delay_s: float = 0
-    """The longest time for which a new instance is neither listed nor found by a termination. AWS says to allow
-    some minutes ("Eventual consistency in the Amazon EC2 API").
+    """The longest time by which lists lag: a new instance is neither listed nor found by its name, and an ended one is
+    still listed. AWS says to allow some minutes ("Eventual consistency in the Amazon EC2 API").
     """
+    has_ids: bool = False
+    """Whether answers name the instance, as EC2's do. A termination by that id needs no list."""
     launches_per_s: float | None = None
     """If set, launches above this rate are turned away for now, after a burst of `LAUNCH_BURST`."""
     throttled_share: float = 0
@@ -63,6 +65,10 @@ class Instance(msgspec.Struct, eq=False):
     is_terminated: bool = False
     """Whether a cluster has asked for its end."""
 
+    def is_listed(self, now_us: int) -> bool:
+        lag_us = self.listed_from_us - self.since_us
+        return self.listed_from_us <= now_us and (self.ended_us is None or now_us < self.ended_us + lag_us)
+
 
 class SimCloud:
     """A simulated cloud provider. Like a careless operator's commands, it lists and terminates the instances of any
@@ -79,6 +85,8 @@ class SimCloud:
         """Called just before a launch or a termination takes effect."""
         self.throttled_launches = 0
         """How many launches have been turned away for now."""
+        #: The ended instances that a list may still show.
+        self._just_ended: list[Instance] = []
         self._throttle_rng = random.Random(1)  # a stream of its own, so that throttling shifts no other choice
         self._tokens: float = LAUNCH_BURST
         self._tokens_us = 0
@@ -98,6 +106,8 @@ class SimCloud:
         """Cut an instance's power, as a termination or the loss of a spot host does."""
         instance = self.running.pop(name)
         instance.ended_us = self._schedule.now_us
+        if instance.listed_from_us > instance.since_us:
+            self._just_ended.append(instance)
         if instance.agent is not None:
             instance.agent.crash(machine=True)
             instance.agent.host.gone = True
@@ -128,20 +138,25 @@ class SimCloud:
         if self.rng.random() < weather.refused_share:
             return call.answer("Request limit exceeded")
 
-        listed = tuple(name for name, known in self.running.items() if known.listed_from_us <= self._schedule.now_us)
+        candidates = (*self.running.values(), *self._just_ended)
+        listed = tuple(instance.name for instance in candidates if instance.is_listed(self._schedule.now_us))
         if call.action == "list":
             return replace(call.answer(), listed=listed if weather.can_list else None)
         if call.action == "launch" and weather.capacity is not None and len(self.running) >= weather.capacity:
-            return call.answer("Insufficient capacity")
+            return call.answer("Insufficient capacity", "refused")
 
         for listener in self.listeners:
             listener(call)
+        is_found = call.action == "launch" or call.host in listed or bool(call.instance_id)
         if call.action == "launch":
             self._launch(call)
-        elif call.host in listed:
+        elif is_found and call.host in self.running:
             self.running[call.host].is_terminated = True
             self.end(call.host)
-        return call.answer("Connection reset" if self.rng.random() < weather.unanswered_share else "")
+
+        if self.rng.random() < weather.unanswered_share:
+            return call.answer("Connection reset")
+        return replace(call.answer(), instance_id=f"i-{call.host}" if is_found and weather.has_ids else "")
 
     def _launch(self, call: CallProvider) -> None:
         def boot() -> None:

@@ -348,7 +348,7 @@ def resources(cpus: int, gpus: int = 0, licences: int = 0, disk_mib: int = 1_024
 def pool(dice: Dice, name: str) -> File:
     """Draw a pool, with times that are short enough for one day."""
     file: File = {"name": name, "resources": resources(dice.one_of(2, 4)), "max": dice.one_of(1, 1, 2, 3)}
-    file |= {"idle_time": "20s", "boot_timeout": "40s", "call_timeout": "5s"}
+    file |= {"idle_time": "20s", "boot_timeout": "40s", "call_timeout": "5s", "list_delay": "10s"}
     file |= dice.some("pools", 0.3, lifetime=["70s", "70s", "200s"])
     file |= dice.some("pools", 0.15, min=[1], attributes=["rack:c"], isolation=["process"], priority=[1])
     file |= dice.some("pools", 0.15, start_after=["10s"], list_delay=["3s"])

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mesos_actor.features.pools.shell.commands import CommandProvider
-from mesos_actor.features.pools.shell.provider import PoolFacts, Provider, ProviderError
+from mesos_actor.features.pools.shell.provider import PoolFacts, Provider, ProviderRefused
 from mesos_actor.features.pools.shell.slurm import SlurmProvider
 from mesos_actor.features.pools.spec import CommandTable, Ec2Table, PoolFile, SlurmTable
 from mesos_actor.features.pools.survey import describe_host
@@ -28,7 +28,7 @@ def make_provider(file: PoolFile, facts: PoolFacts) -> Provider:
     try:
         from mesos_actor.features.pools.shell.ec2 import Ec2Provider
     except ImportError as error:
-        raise ProviderError(f"{error}; on every master, in a checkout, run: pip install '.[ec2]'") from None
+        raise ProviderRefused(f"{error}; on every master, in a checkout, run: pip install '.[ec2]'") from None
     return Ec2Provider(table, facts)
 
 
@@ -54,7 +54,7 @@ def perform(call: CallProvider, token: Token, timeout_s: float) -> ProviderAnswe
         return replace(call.answer(), listed=None if listed is None else tuple(listed))
 
     if call.action == "launch":
-        provider.launch(call.host, write_script(pool, file, call.host, token))
+        instance_id = provider.launch(call.host, write_script(pool, file, call.host, token))
     else:
-        provider.terminate(call.host)
-    return call.answer()
+        instance_id = provider.terminate(call.host, call.instance_id)
+    return replace(call.answer(), instance_id=instance_id or "")

@@ -22,7 +22,7 @@ class CommandProvider:
     def list_hosts(self) -> list[str] | None:
         return self._run(self._table.list).split() if self._table.list else None
 
-    def terminate(self, host: str) -> None:
+    def terminate(self, host: str, instance_id: str = "") -> None:
         self._run(self._table.terminate, POOL_HOST=host, POOL_SLOT=str(slot_of(host)))
 
     def _run(self, line: str, **variables: str) -> str:

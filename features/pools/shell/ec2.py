@@ -34,6 +34,8 @@ CREDENTIAL_ERRORS = ("AuthFailure", "ExpiredToken", "InvalidClientTokenId", "Req
 """The EC2 error codes after which the credentials are read again."""
 THROTTLING_ERRORS = ("RequestLimitExceeded", "RequestResourceCountExceeded", "Throttling", "ThrottlingException")
 """The EC2 error codes for a call above the account's rate."""
+UNKNOWN_INSTANCE = "InvalidInstanceID.NotFound"
+"""The EC2 error code for an instance that is long gone, or so new that its id has not spread yet."""
 ATTEMPTS = 2
 """The most attempts of one call to the EC2 API whose outcome is unknown."""
 PAGE_SIZE = 100
@@ -69,11 +71,11 @@ class Ec2Provider:
         self._facts = facts
         self._marks = {CLUSTER_TAG: facts.cluster_id, POOL_TAG: facts.pool}
 
-    def launch(self, host: str, script: str) -> None:
+    def launch(self, host: str, script: str) -> str:
         template = self._table.launch_template
         key = "LaunchTemplateId" if template.startswith("lt-") else "LaunchTemplateName"
         tags = [{"Key": name, "Value": value} for name, value in (self._marks | {HOST_TAG: host, "Name": host}).items()]
-        self._call(
+        reservation = self._call(
             lambda client: client.run_instances(
                 LaunchTemplate={key: template, "Version": str(self._table.version)},
                 MinCount=1,
@@ -84,14 +86,24 @@ class Ec2Provider:
                 TagSpecifications=[{"ResourceType": "instance", "Tags": tags}],
             )
         )
+        return str(reservation["Instances"][0]["InstanceId"])
 
     def list_hosts(self) -> set[str]:
         return set(self._find_instances(self._marks).values())
 
-    def terminate(self, host: str) -> None:
-        instance_ids = list(self._find_instances(self._marks | {HOST_TAG: host}))
-        if instance_ids:
-            self._call(lambda client: client.terminate_instances(InstanceIds=instance_ids))
+    def terminate(self, host: str, instance_id: str = "") -> str | None:
+        instance_ids = [instance_id] if instance_id else list(self._find_instances(self._marks | {HOST_TAG: host}))
+
+        def end(client: Any) -> bool:
+            try:
+                client.terminate_instances(InstanceIds=instance_ids)
+            except ClientError as error:
+                if error.response["Error"].get("Code") != UNKNOWN_INSTANCE:
+                    raise
+                return False
+            return True
+
+        return instance_ids[0] if instance_ids and self._call(end) else None
 
     def _find_instances(self, marks: Mapping[str, str]) -> dict[str, str]:
         """Return the host of each instance with these tags, by the instance's id."""

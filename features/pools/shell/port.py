@@ -71,7 +71,8 @@ class ProvidersPort(BasePort):
 
         keys = self._keys()
         if keys is None:
-            answer(call.answer("hosts join by invitation, which needs keys; start the masters without --insecure"))
+            text = "hosts join by invitation, which needs keys; start the masters without --insecure"
+            answer(call.answer(text, "refused"))
         elif threading.active_count() >= MAX_THREADS:
             answer(call.answer(f"{MAX_THREADS} calls of providers have not returned", "busy"))
         elif left_us > 0:

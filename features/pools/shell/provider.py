@@ -40,6 +40,10 @@ class ProviderBusy(ProviderError):
     verdict = "busy"
 
 
+ERRORS_BY_STATUS = {os.EX_TEMPFAIL: ProviderBusy, os.EX_UNAVAILABLE: ProviderRefused}
+"""The exit statuses by which a program says that it has had no effect (sysexits.h)."""
+
+
 class PoolFacts(NamedTuple):
     """The facts about a pool that its provider gets besides its own table of the pool's file."""
 
@@ -58,15 +62,17 @@ class Provider(Protocol):
     names of their hosts, which are never used twice. Each method raises ProviderError.
     """
 
-    def launch(self, host: str, script: str) -> None:
-        """Ask for one instance that runs the shell script, and mark it with the cluster, the pool and `host`."""
+    def launch(self, host: str, script: str) -> str | None:
+        """Ask for one instance that runs the shell script, and mark it with the cluster, the pool and `host`. Return
+        its id, if `terminate` has a use for that."""
 
     def list_hosts(self) -> Collection[str] | None:
         """Return the hosts of this cluster and pool whose instances wait, run or could run again. None: this provider
         cannot tell."""
 
-    def terminate(self, host: str) -> None:
-        """End every instance that has the three marks. It is no error if there is none."""
+    def terminate(self, host: str, instance_id: str = "") -> str | None:
+        """End the instance that `launch` has named, or else every one that has the three marks. It is no error if there
+        is none. Return the id of an instance only if the provider has confirmed its end."""
 
 
 def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, str] = {}, stdin: str = "") -> str:
@@ -87,11 +93,11 @@ def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, s
                 may_leave_processes=True,  # such as the agent that it was to start
             )
         except OSError as error:
-            raise ProviderError(f"{argv[0]}: {error.strerror}") from None
+            raise ProviderRefused(f"{argv[0]}: {error.strerror}") from None
 
         if failure:
             words = _read_end(errors.fileno()) or _read_end(output.fileno())
-            error_class = ProviderBusy if status == os.EX_TEMPFAIL else ProviderError
+            error_class = ERRORS_BY_STATUS.get(status, ProviderError)
             raise error_class(f"{words} ({failure})" if words else failure)
 
         printed = os.pread(output.fileno(), MAX_OUTPUT_BYTES + 1, 0)

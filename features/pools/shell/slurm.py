@@ -8,7 +8,13 @@ import re
 import shlex
 import time
 
-from mesos_actor.features.pools.shell.provider import PoolFacts, ProviderBusy, ProviderError, run_program
+from mesos_actor.features.pools.shell.provider import (
+    PoolFacts,
+    ProviderBusy,
+    ProviderError,
+    ProviderRefused,
+    run_program,
+)
 from mesos_actor.features.pools.spec import SlurmTable
 from mesos_actor.isolation.allotment import AGENT_MEM_MB
 from mesos_actor.protocol.resources.bundle import MILLI
@@ -28,6 +34,12 @@ TURNED_AWAY = re.compile(
 controller is away, or sshd has too many logins at once. They have no exit status for that. A socket that has timed out
 is not among these, since the job may exist.
 """
+REFUSED = re.compile(
+    r"Batch job submission failed: "
+    r"(Invalid (account|partition|qos|generic resource|feature)|Job violates |Requested |Access/permission denied)"
+    r"|sbatch: unrecognized option"
+)
+"""What sbatch prints when it or the controller has rejected the job."""
 
 
 class SlurmProvider:
@@ -64,7 +76,8 @@ class SlurmProvider:
     def list_hosts(self) -> set[str]:
         return set(self._list_jobs().values())
 
-    def terminate(self, host: str) -> None:
+    def terminate(self, host: str, instance_id: str = "") -> None:
+        # By name, since the list does not lag, and a controller that has lost its state gives out the same ids again.
         job_ids = [job_id for job_id, name in self._list_jobs().items() if name == host]
         if job_ids:
             self._run("scancel", "--quiet", *job_ids)
@@ -89,4 +102,6 @@ class SlurmProvider:
         except ProviderError as error:
             if TURNED_AWAY.search(str(error)):
                 raise ProviderBusy(str(error)) from None
+            if REFUSED.search(str(error)):
+                raise ProviderRefused(str(error)) from None
             raise

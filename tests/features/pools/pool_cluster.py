@@ -17,6 +17,7 @@ FILE = {
     "idle_time": "10s",
     "boot_timeout": "30s",
     "call_timeout": "5s",
+    "list_delay": "10s",
     "commands": {"launch": "up", "terminate": "down"},
 }
 

@@ -31,7 +31,7 @@ def bad_day(seed: int, masters: int = 1) -> None:
     rng = random.Random(seed)
     foreign = add_instance(sim, "another cluster")
     jobs = [batch(sim, 12, retries=50), batch(sim, 3, gang=True, retries=50)]
-    calm = Weather(boot_s=10, can_list=seed % 4 != 3)
+    calm = Weather(boot_s=10, can_list=seed % 4 != 3, has_ids=seed % 4 == 2)
     sim.cloud.weather = replace(
         calm, max_call_s=6, max_list_delay_s=20, refused_share=0.15, unanswered_share=0.4, dead_share=0.3
     )

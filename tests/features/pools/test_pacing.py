@@ -73,16 +73,6 @@ def test_a_provider_that_takes_no_call_for_minutes_is_a_problem() -> None:
     assert problems(sim) == {"pool-list": THROTTLED}
 
 
-def test_an_instance_that_is_listed_minutes_late_ends_with_its_pool() -> None:
-    sim = with_pool(min=3, list_delay="5m")
-    sim.cloud.weather = Weather(dead_share=1, max_list_delay_s=290)
-    sim.until(lambda: len(sim.cloud.running) == 3)
-    data_of(ask(sim, RemovePool(new_id(sim), "spot"), "cluster"))
-    sim.run(320)
-    assert not sim.cloud.running
-    assert not rows(sim, "pools/list")
-
-
 def test_a_pool_that_takes_not_now_for_no_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Pace, "is_patient", lambda _pace, _now_us: False)
     sim = slow_provider()

@@ -118,8 +118,8 @@ def test_each_host_has_one_client_token(stubber: Any) -> None:
     requests = []
     stubber.client.meta.events.register("before-parameter-build.*.*", lambda params, **_: requests.append(params))
     for host in ("a", "a", "b"):
-        stubber.add_response("run_instances", {})
-        provider(ec2=EC2).launch(host, "script")
+        stubber.add_response("run_instances", {"Instances": [{"InstanceId": f"i-{host}"}]})
+        assert provider(ec2=EC2).launch(host, "script") == f"i-{host}"
 
     first, repeated, other = (request["ClientToken"] for request in requests)
     assert first == repeated != other
@@ -139,7 +139,17 @@ def test_only_an_instance_with_all_three_marks_is_terminated(stubber: Any) -> No
         stubber.add_response("describe_instances", page(f"i-{mark}", **own | {mark: "other"}) | {"NextToken": mark})
     stubber.add_response("describe_instances", page("i-own", **own))
     stubber.add_response("terminate_instances", {}, {"InstanceIds": ["i-own"]})
-    provider(ec2=EC2).terminate("a")
+    assert provider(ec2=EC2).terminate("a") == "i-own"
+
+
+@pytest.mark.slow
+def test_an_instance_is_terminated_by_its_id_as_soon_as_ec2_knows_that(stubber: Any) -> None:
+    """A new id may be unknown for a while ("Eventual consistency in the Amazon EC2 API")."""
+    stubber.add_client_error("terminate_instances", "InvalidInstanceID.NotFound")
+    stubber.add_response("terminate_instances", {}, {"InstanceIds": ["i-new"]})
+
+    assert provider(ec2=EC2).terminate("a", "i-new") is None
+    assert provider(ec2=EC2).terminate("a", "i-new") == "i-new"
 
 
 @pytest.mark.parametrize("code", ["InsufficientInstanceCapacity", "InvalidLaunchTemplateName.NotFound", "AuthFailure"])
@@ -175,8 +185,8 @@ def test_ec2_has_refused_only_if_no_attempt_can_have_started_an_instance(
     assert raised.value.verdict == verdict
 
 
-@pytest.mark.parametrize(("status", "verdict"), [(75, "busy"), (1, "")])
-def test_a_command_says_not_now_by_its_exit_status(status: int, verdict: str) -> None:
+@pytest.mark.parametrize(("status", "verdict"), [(75, "busy"), (69, "refused"), (1, "")])
+def test_a_command_says_no_and_not_now_by_its_exit_status(status: int, verdict: str) -> None:
     with pytest.raises(ProviderError) as raised:
         provider(commands={"launch": f"exit {status}", "terminate": "true"}).launch("spot-0-a", "script")
     assert raised.value.verdict == verdict
@@ -189,6 +199,8 @@ def test_a_command_says_not_now_by_its_exit_status(status: int, verdict: str) ->
         ("sbatch: error: Batch job submission failed: Unable to contact slurm controller (connect failure)", "busy"),
         ("kex_exchange_identification: read: Connection reset by peer", "busy"),
         ("sbatch: error: Batch job submission failed: Socket timed out on send/recv operation", ""),
+        ("sbatch: error: Batch job submission failed: Invalid partition name specified", "refused"),
+        ("sbatch: error: Batch job submission failed: Job violates accounting/QOS policy (job submit limit", "refused"),
     ],
 )
 def test_sbatch_is_repeated_only_if_it_has_submitted_nothing(

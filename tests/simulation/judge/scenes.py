@@ -20,6 +20,7 @@ POOL = {
     "resources": "cpus:2;mem:1024",
     "max": 1,
     "idle_time": "20s",
+    "list_delay": "10s",
     "commands": {"launch": "up", "terminate": "down"},
 }
 SHAPES: dict[str, dict[str, Any]] = {

@@ -24,6 +24,7 @@ from mesos_actor.isolation.images.registry import RegistryOptions
 from mesos_actor.isolation.launcher.client import IDLE_S
 from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.isolator import ConnectionSweeper, NetworkIsolator
+from mesos_actor.isolation.network.metadata_filter import MetadataIsolator
 from mesos_actor.isolation.network.port_filter import PortsIsolator
 from mesos_actor.isolation.pipeline.exit_reports import EXIT_REPEAT_US
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, PeriodicIsolator
@@ -72,9 +73,9 @@ class LinuxContainerizer(ProcessContainerizer):
 
 
 def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
-    """The agent's isolators, in preparation order. Only a root agent has a bridge, and filters ports and devices
-    (devices/filter.py). The kernel denies filtering to other users, whose containers cannot create devices in their
-    user namespace."""
+    """The agent's isolators, in preparation order. Only a root agent has a bridge, and filters ports, connections
+    and devices (devices/filter.py). The kernel denies filtering to other users, whose containers cannot create devices
+    in their user namespace."""
     settings = config.settings
     work_dir = config.work_dir.absolute()
     name = tree_name(work_dir)
@@ -85,15 +86,16 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
         ProcessorsIsolator(tree, work_dir / "processors"),
     ]
     if os.geteuid() == 0:
-        isolators.append(
-            DevicesIsolator(
-                lambda container_id: tree.of(container_id).directory,
-                work_dir / ASSIGNMENTS_DIRECTORY,
-                allowed_nodes(config.allowed_devices),
-                config.find_gpus,
-            )
+
+        def cgroup_of(container_id: str) -> str:
+            return tree.of(container_id).directory
+
+        nodes = allowed_nodes(config.allowed_devices)
+        isolators += (
+            DevicesIsolator(cgroup_of, work_dir / ASSIGNMENTS_DIRECTORY, nodes, config.find_gpus),
+            PortsIsolator(cgroup_of),
+            MetadataIsolator(cgroup_of),
         )
-        isolators.append(PortsIsolator(lambda container_id: tree.of(container_id).directory))
     return [*isolators, *container_isolators(config, has_cgroups=True)]
 
 

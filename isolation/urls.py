@@ -27,6 +27,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import LocationValueError, NewConnectionError, ProxyError, SSLError
 from urllib3.util import parse_url
 
+from mesos_actor.isolation.network.metadata import is_metadata_service
 from mesos_actor.isolation.outlet import Connect
 
 MAX_HEAD_BYTES = 32 << 10
@@ -216,33 +217,35 @@ def _connection_class(connect: Connect | None, check_peer: CheckPeer | None, soc
                 raise
 
     class Connection(HTTPConnection):
-        """An HTTP connection that is opened by `connect`, or else checked by `check_peer`."""
+        """An HTTP connection that is opened by `connect`, or else checked by `check_peer`. Its peer is no metadata
+        service.
+        """
 
         response_class = Response
 
         def _new_conn(self) -> socket.socket:
-            if connect is not None:
-                try:
-                    return connect((self.host, self.port), urllib3.Timeout.resolve_default_timeout(self.timeout))
-                except OSError as error:
-                    raise NewConnectionError(self, f"no connection from the team's network: {error}") from None
-
-            connected = super()._new_conn()
-            if check_peer is not None:
-                _check_or_close(connected, check_peer)
-            return connected
+            if connect is None:
+                return _checked(super()._new_conn(), check_peer)
+            try:
+                return _checked(connect((self.host, self.port), urllib3.Timeout.resolve_default_timeout(self.timeout)))
+            except OSError as error:
+                raise NewConnectionError(self, f"no connection from the team's network: {error}") from None
 
     return Connection
 
 
-def _check_or_close(connected: socket.socket, check_peer: CheckPeer) -> None:
+def _checked(connected: socket.socket, check_peer: CheckPeer | None = None) -> socket.socket:
     try:
         host, port, *_ = connected.getpeername()
         address = ipaddress.ip_address(host)
-        check_peer(getattr(address, "ipv4_mapped", None) or address, port)
+        if is_metadata_service(address):
+            raise UrlError(f"{host} is a cloud's metadata service, which no download or pull may ask")
+        if check_peer is not None:
+            check_peer(getattr(address, "ipv4_mapped", None) or address, port)
     except (UrlError, OSError):
         connected.close()
         raise
+    return connected
 
 
 class UrlOpener:

@@ -36,6 +36,7 @@ RIGHTS = {
     "hosts": "cordon, drain and remove agents, and plan maintenance",
     "roles": "set the weights, quotas and reservations of all roles",
     "audit": "read everybody's audit lines",
+    "metadata": "let its tasks ask a cloud's metadata service, and so use the host's role",
     "all": "everything, including changes of the access table",
 }
 """The rights that a rule can give, beyond the use of its roles and users."""
@@ -233,6 +234,10 @@ class Access:
         """The network segment of the principal's tasks; 0 if their published ports are open to all teams."""
         segments = (rule.segment for rule in self._rules_in(principal, role) if rule.segment)
         return SEGMENTS.get(next(segments, ""), 0)
+
+    def may_reach_metadata(self, principal: str, role: str) -> bool:
+        """Whether a rule for the principal's work in `role` has the right `metadata`."""
+        return any("metadata" in rule.rights for rule in self._rules_in(principal, role))
 
     def owned_by(self, owner: Principal, info: FrameworkInfo) -> FrameworkInfo:
         """The info of a new framework of `owner`, with the owner's default user and role unless it names them."""

@@ -134,9 +134,14 @@ def with_access(
     if access.enforced:
         if access.is_kept_off_host_network(owner, role):
             launch = replace(_off_host_network(launch), has_team_network=True)
-        segment = access.segment_of(owner, role)
-        is_personal = access.needs_personal_account(owner, launch.command.user)
-        return replace(launch, private=True, secrets=named, segment=segment, needs_personal_account=is_personal)
+        return replace(
+            launch,
+            private=True,
+            secrets=named,
+            segment=access.segment_of(owner, role),
+            needs_personal_account=access.needs_personal_account(owner, launch.command.user),
+            may_reach_metadata=access.may_reach_metadata(owner, role),
+        )
     return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)
 
 

@@ -6,12 +6,13 @@ contention, and a limit is never exceeded. By file:
     cpu.weight        request: 100 per cpu, so shares under contention are proportional to requests (as in Mesos)
     cpu.max           limit: microseconds per 100 ms period; `max` without a limit (as in Mesos, when enabled)
     cpu.max.burst     unused quota that may accumulate and be spent at once
-    memory.low        request: reclaimed after other memory, as far as the cgroups above are protected too
     memory.high       threshold for throttling and reclaim; `max` by default
     memory.max        limit, or the request if no limit is set (as in Mesos); enforced by the OOM killer
     memory.swap.max   0 by default, because swapping would bypass the memory limit
     memory.oom.group  1: the OOM killer kills the whole container; 0: a single process (out_of_memory.py)
     pids.max, io.max, io.weight, hugetlb.SIZE.max and .rsvd.max: written only if set
+
+memory.low is not written: it protects only as far as all cgroups above are protected, and those are the host's.
 
 Kernel document: Documentation/admin-guide/cgroup-v2.rst. All values are integers: thousandths of a cpu, bytes,
 microseconds.
@@ -66,7 +67,6 @@ DEFAULTS: Final = {
     "cpu.weight": "100",
     "cpu.max": f"max {PERIOD_US}",
     "cpu.max.burst": "0",
-    "memory.low": "0",
     "memory.high": "max",
     "memory.max": "max",
     "pids.max": "max",
@@ -178,14 +178,13 @@ def _memory(limits: Limits) -> list[Write]:
                 f"mem_limit_bytes: {limit} is below the resource request of {request}: raise it or ask for less"
             )
         limit = max(limit, MEM_MIN_BYTES)
-    low = max(request, MEM_MIN_BYTES) if request else 0
     if high is not None:
-        _check("mem_high_bytes", high, max(low, 1), limit if limit != UNLIMITED else MAX_BYTES)
+        least = max(request, MEM_MIN_BYTES) if request else 1
+        _check("mem_high_bytes", high, least, limit if limit != UNLIMITED else MAX_BYTES)
     swap = limits.swap_limit_bytes
     if swap != UNLIMITED:
         _check("swap_limit_bytes", swap, 0, MAX_BYTES)
     return [
-        Write("memory", "memory.low", str(low)),
         Write("memory", "memory.high", "max" if high is None else str(high)),
         Write("memory", "memory.swap.max", "max" if swap == UNLIMITED else str(swap)),
         Write("memory", "memory.oom.group", "1" if limits.oom_kills_all else "0"),

@@ -45,6 +45,7 @@ from mesos_actor.isolation.images.manifest import (
 )
 from mesos_actor.isolation.images.tar import FILE, HARD_LINK, SYMLINK, ByteSource, TarReader
 from mesos_actor.isolation.inside import INNER_LINKS, closed_after, open_inside
+from mesos_actor.protocol.space import UNLIMITED_BYTES
 from mesos_actor.protocol.validation.image_reference import (
     DOCKER_ARCHIVE,
     LAYOUT,
@@ -60,8 +61,6 @@ characters.
 """
 MAX_ARCHIVE_FILES = 10_000
 """Maximum files in an image tarball, which has a few per layer."""
-MAX_ARCHIVE_BYTES = 64 << 30
-"""The largest decompressed size of an image tarball."""
 MAX_LINKS = 8
 """Maximum links followed within a tarball. Older Docker versions link identical layers."""
 
@@ -117,12 +116,19 @@ class DirectoryFiles:
 
 class ArchiveFiles:
     """The files of an image layout in a tarball, indexed once. A compressed tarball is first decompressed into
-    `scratch`.
+    `scratch`, up to `max_bytes`.
     """
 
-    def __init__(self, path: str, rules: ReadRules, scratch: str | None = None, sandbox: str = "") -> None:
+    def __init__(
+        self,
+        path: str,
+        rules: ReadRules,
+        scratch: str | None = None,
+        sandbox: str = "",
+        max_bytes: int = UNLIMITED_BYTES,
+    ) -> None:
         self._what = path
-        self._file = _seekable(open_regular(path, rules, sandbox), path, scratch)
+        self._file = _seekable(open_regular(path, rules, sandbox), path, scratch, max_bytes)
         try:
             self._size_bytes = self._file.seek(0, os.SEEK_END)
             self._file.seek(0)
@@ -189,20 +195,20 @@ class _Section:
         return data
 
 
-def _seekable(file: IO[bytes], what: str, scratch: str | None) -> IO[bytes]:
+def _seekable(file: IO[bytes], what: str, scratch: str | None, max_bytes: int) -> IO[bytes]:
     """Return `file` if it is a plain tarball, else an anonymous temporary file with the decompressed content."""
     try:
         if not is_compressed(file.peek(MAGIC_BYTES)[:MAGIC_BYTES]):  # type: ignore[attr-defined]
             file.seek(0)
             return file
-        limits = UnpackLimits(max_bytes=MAX_ARCHIVE_BYTES, max_ratio=1_000)
+        limits = UnpackLimits(max_bytes=max_bytes, max_ratio=1_000)
         plain = Layer(Blob(file, what), what, f"sha256:{'0' * 64}", limits)
         copy = tempfile.TemporaryFile(dir=scratch)  # noqa: SIM115 - it is given away
         with file, contextlib.ExitStack() as undo:
             undo.callback(copy.close)
             while data := plain.read(1 << 20):
-                if plain.count > MAX_ARCHIVE_BYTES:
-                    raise ImageError(f"{what}: it decompresses to over {MAX_ARCHIVE_BYTES} bytes; give it uncompressed")
+                if plain.count > max_bytes:
+                    raise ImageError(f"{what}: it decompresses to over the agent's images_max_bytes, {max_bytes}")
                 copy.write(data)
             copy.seek(0)
             undo.pop_all()
@@ -393,13 +399,17 @@ class DockerArchiveSource:
 
 
 def disk_source(
-    reference: ImageReference, rules: ReadRules = AGENTS_RULES, scratch: str | None = None, sandbox: str = ""
+    reference: ImageReference,
+    rules: ReadRules = AGENTS_RULES,
+    scratch: str | None = None,
+    sandbox: str = "",
+    max_bytes: int = UNLIMITED_BYTES,
 ) -> ImageSource:
     """Open the local image `reference` as far as `rules` allow. Relative paths start at `sandbox`."""
     what = f"image {str(reference)!r}"
     if reference.transport == LAYOUT:
         return LayoutSource(DirectoryFiles(reference.path, rules, sandbox), what, reference.tag)
-    files = ArchiveFiles(reference.path, rules, scratch, sandbox)
+    files = ArchiveFiles(reference.path, rules, scratch, sandbox, max_bytes)
     kinds = {DOCKER_ARCHIVE: "manifest.json", LAYOUT_ARCHIVE: "oci-layout"}
     if kinds[reference.transport] not in files:
         others = [f"name it {kind}:{reference.path}" for kind, name in kinds.items() if name in files]

@@ -178,7 +178,7 @@ class ImageStore:
         self._unpack_layer = unpack
         self._root = root.absolute()
         self._limits = msgspec.structs.replace(limits or UnpackLimits(), max_bytes=max_image_bytes)
-        self._max_image_bytes = max_image_bytes
+        self.max_image_bytes = max_image_bytes
         self._claims = Claims()
         #: Why the latest images that were too large were refused, by reference and layers.
         self._refusals: dict[tuple[str, tuple[LayerBlob, ...]], str] = {}
@@ -350,8 +350,8 @@ class ImageStore:
 
         what = f"image {reference!r}"
         needs = f"it needs at least {size_bytes >> 20:,} MiB"
-        if size_bytes > self._max_image_bytes:
-            raise ImageTooLarge(f"{what}: more than {self._max_image_bytes} bytes (see images_max_bytes); {needs}")
+        if size_bytes > self.max_image_bytes:
+            raise ImageTooLarge(f"{what}: more than {self.max_image_bytes} bytes (see images_max_bytes); {needs}")
         if error := fit_error(size_bytes, space_of(self._root).size_bytes or UNLIMITED_BYTES):
             raise ImageError(f"{what}: it is larger than the agent's whole disk: at least {error}")
         return size_bytes
@@ -622,7 +622,7 @@ def provide(
     reference = parse_image_reference(spec.image)
     name = str(reference)
     if reference.is_on_disk:
-        source = disk_source(reference, rules, str(scratch) if scratch else None, sandbox)
+        source = disk_source(reference, rules, str(scratch) if scratch else None, sandbox, store.max_image_bytes)
         return store.add(source, name, origin=reference.path)
     image = find_pulled(store, spec, login)
     if image is None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 
+from mesos_actor.isolation.network.metadata import DNS_PORT, METADATA_IPV4
 from mesos_actor.isolation.network.plan import GATEWAY, Endpoint, NetworkPlan
 from mesos_actor.protocol.messages.values import PortMapping
 from mesos_actor.protocol.resources import ranges
@@ -38,7 +39,7 @@ def rules(plan: NetworkPlan, endpoints: Collection[Endpoint]) -> str:
     would bypass the host. Other ports of a container are open only to the host and to the containers of its team; if it
     is routed, only to root on the host. Traffic from a container is dropped if its source address is wrong or its
     destination is the host's loopback. A team can bind ports below 1024, but no server sees it connect from one: NFS
-    and others would take it for root.
+    and others would take it for root. Nor does a team reach a cloud's metadata service without that right.
 
     A tracked connection can outlive its container, and the address may then be another team's. So teams are compared
     for every packet. It can also outlive a port's owner and keep its translation, until the sweep deletes it. So a
@@ -51,6 +52,7 @@ def rules(plan: NetworkPlan, endpoints: Collection[Endpoint]) -> str:
     bridge = f'"{plan.bridge}"'
     published, port_ranges = _forwarded(owned := list(_owned_ports(endpoints)))
     addresses = {f'"{plan.link(endpoint.number)}"': endpoint.address for endpoint in endpoints if endpoint.is_routed}
+    with_metadata = {f'"{plan.link(endpoint.number)}"' for endpoint in endpoints if endpoint.may_reach_metadata}
     sets, within = _team_lines(endpoints)
     private_sets, limits = _addresses(plan, owned)
     lead = (
@@ -68,6 +70,9 @@ def rules(plan: NetworkPlan, endpoints: Collection[Endpoint]) -> str:
   set routed {{
     type ifname{_elements(addresses)}
   }}
+  set without_metadata {{
+    type ifname{_elements(link for link in addresses if link not in with_metadata)}
+  }}
   set addresses {{
     type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}
   }}{_address_set("sources", addresses.values())}{private_sets}{sets}{_owners(owned)}{_segments(endpoints)}
@@ -75,6 +80,7 @@ def rules(plan: NetworkPlan, endpoints: Collection[Endpoint]) -> str:
     type filter hook prerouting priority -300; policy accept;
     iifname {ours} ip daddr 127.0.0.0/8 drop
     iifname @routed iifname . ip saddr != @addresses drop
+    iifname @without_metadata ip daddr {{ {", ".join(map(str, METADATA_IPV4))} }} tcp dport != {DNS_PORT} drop
   }}
   chain prerouting {{
     type nat hook prerouting priority -100; policy accept;

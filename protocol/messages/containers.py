@@ -104,6 +104,13 @@ class LaunchContainer(Message, frozen=True):
     """Fail the launch if its user is root, the agent's user or a system account. Set for `:own`."""
     lease: Lease | None = None
     """The command starts only while this lease lasts, with its renewals. Otherwise the launch fails as `host`."""
+    may_reach_metadata: bool = False
+    """Set if its owner has the right `metadata` in its role."""
+
+    @property
+    def avoids_metadata(self) -> bool:
+        """Whether it belongs to a team that may not ask the metadata service of the host's cloud."""
+        return bool(self.team_name) and not self.may_reach_metadata
 
     @property
     def avoids_loopback(self) -> bool:

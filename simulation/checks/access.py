@@ -159,6 +159,8 @@ class TasksRunAsGranted(KnowsTheRules):
             self.fail(f"a task of {owner!r} runs or downloads on the host's network")
         if launch.private and all(launch.segment not in _segments(rules) for rules in in_role):
             self.fail(f"a task of {owner!r} runs in the segment {launch.segment}")
+        if launch.may_reach_metadata and not any("metadata" in rule.rights for rules in in_role for rule in rules):
+            self.fail(f"a task of {owner!r} in the role {entry.role!r} reaches the metadata service")
         team = launch.team_name
         teams = {role.partition("/")[0] for rule in self.rules(owner, since) for role in rule.roles} - {"*"}
         is_own = team == f"principal {owner}" or team in teams

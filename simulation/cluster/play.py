@@ -200,7 +200,7 @@ class Play:
                 ask(lambda operation_id: PutSecret(operation_id, Role(step.role), secret))
             case workload.FormTeam():
                 members = tuple(map(Principal, step.members))
-                team = AccessRule(f"@{step.role}", members=members, users=(":own",), roles=(Role(step.role),))
+                team = AccessRule(f"@{step.role}", members, (":own",), (Role(step.role),), step.rights)
                 ask(lambda operation_id: ChangeAccess(operation_id, (team,)))
             case workload.SetQuota(by_file=True) if leader := self._sim.leading():
                 ask(partial(_request_file_with, teams_of(leader.cluster), step.quota()))

@@ -637,10 +637,12 @@ class FormTeam(Step, frozen=True):
         at_us: When, in microseconds since the start.
         role: The team's name and role.
         members: The users in the team.
+        rights: The team's rights.
     """
 
     role: str
     members: tuple[str, ...]
+    rights: tuple[str, ...] = ()
 
 
 class SetQuota(Step, frozen=True):

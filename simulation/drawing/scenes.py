@@ -66,7 +66,8 @@ def draw_scene(seed: int) -> Trial:
         steps.append(workload.SetTimeLimit(SECOND_US, "b", default_ms=100_000, max_ms=dice.one_of(0, 200_000)))
     if rng.random() < TEAM_SHARE:
         shape = _with_large_disks(shape)
-        steps += (workload.FormTeam(0, role, members) for role, members in TEAMS.items())
+        rights = {"b": ("metadata",)}
+        steps += (workload.FormTeam(0, role, members, rights.get(role, ())) for role, members in TEAMS.items())
     steps += (workload.SetSecret(0, role, file_details.SECRET) for role in TEAMS)
     steps.append(workload.AskStatus((LENGTH_S - 5) * SECOND_US))
     faults.sort(key=lambda fault: fault.at_us)

@@ -210,10 +210,8 @@ def test_limits_change_live_and_never_kill_by_shrinking(bench: LinuxBench, kit: 
     assert files == [str(256 * MIB), "200000 100000", "200", "9"]
     kit.until(lambda: int((bench.cgroup(A) / "memory.current").read_text()) > 36 * MIB, "it has grown")
     bench.send(UpdateContainer(A, Resources.of(cpus=1, mem=32)))
-    now = [
-        (bench.cgroup(A) / name).read_text().strip() for name in ("memory.max", "memory.low", "cpu.max", "cpu.weight")
-    ]
-    assert now == [str(256 * MIB), str(32 * MIB), "max 100000", "100"]
+    now = [(bench.cgroup(A) / name).read_text().strip() for name in ("memory.max", "cpu.max", "cpu.weight")]
+    assert now == [str(256 * MIB), "max 100000", "100"]
     assert bench.inbox.take(ContainerExited, A) is None
 
 

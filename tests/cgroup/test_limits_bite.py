@@ -171,7 +171,7 @@ def test_huge_pages_are_limited(tree: CgroupTree) -> None:
 def test_refused_limit_leaves_all_as_they_were(tree: CgroupTree) -> None:
     before = Limits(cpus_request_milli=500, cpus_limit_milli=500, cpus_burst_us=10_000, mem_request_bytes=64 * MIB)
     cgroup = tree.create("kept", writes_of(before))
-    files = ("cpu.weight", "cpu.max", "cpu.max.burst", "memory.low", "memory.max", "memory.oom.group", "pids.max")
+    files = ("cpu.weight", "cpu.max", "cpu.max.burst", "memory.max", "memory.oom.group", "pids.max")
     was = [cgroup.node.read(file) for file in files]
     after = writes_of(Limits(cpus_request_milli=2_000, mem_request_bytes=128 * MIB, pids_limit=9))
 

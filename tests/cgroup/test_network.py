@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import socket
+import struct
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +21,7 @@ from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
 from mesos_actor.isolation.network.commands import NetworkHost
 from mesos_actor.isolation.network.isolator import ConnectionSweeper, NetworkIsolator
+from mesos_actor.isolation.network.metadata import METADATA_IPV4
 from mesos_actor.isolation.network.plan import Endpoint
 from mesos_actor.isolation.pipeline.records import ContainerRecords
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
@@ -59,13 +61,13 @@ def inside(namespace: str, script: str) -> str:
     return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
 
 
-def socket_at(namespace: str, port: int = 0, kind: int = socket.SOCK_DGRAM) -> socket.socket:
+def socket_at(namespace: str, port: int = 0, kind: int = socket.SOCK_DGRAM, protocol: int = 0) -> socket.socket:
     """A socket of ours that stands in another network namespace: only the thread that made it was there."""
 
     def make() -> socket.socket:
         with Path(f"/run/netns/{namespace}").open("rb") as file:
             linux_calls.setns(file.fileno(), linux_calls.CLONE_NEWNET)
-        made = socket.socket(type=kind)
+        made = socket.socket(type=kind, proto=protocol)
         made.settimeout(20)
         made.bind(("", port))
         return made
@@ -310,6 +312,37 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
 
 
 @pytest.mark.thorough
+def test_a_teams_network_leads_to_a_metadata_service_only_with_that_right(bench: NetworkBench, tmp_path: Path) -> None:
+    """The service is our own, at the other host. The packets are handwritten, which no filter of connect(2) sees."""
+    service = str(METADATA_IPV4[0])
+    isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/24", find_address=lambda: HOST)
+    isolator.start(Log())
+    with ExitStack() as stack:
+        do(f"ip -n outside address add {service} dev eth0")
+        stack.callback(do, f"ip -n outside address delete {service}/32 dev eth0")
+        do(f"ip route add {service} via {OUTSIDE}")
+        stack.callback(do, f"ip route delete {service}")
+        for one in (of_team("a", "ads"), replace(of_team("b", "lab"), may_reach_metadata=True)):
+            stack.callback(isolator.cleanup, one.container_id)
+            isolator.prepare(one, "")
+        ads, lab, outside = (
+            stack.enter_context(socket_at(name, kind=socket.SOCK_RAW, protocol=socket.IPPROTO_TCP))
+            for name in ("ma0123abcd-2", "ma0123abcd-3", "outside")
+        )
+        for sender, port in ((ads, 80), (ads, 53), (lab, 81)):
+            sender.connect((service, 0))
+            sender.send(opening_packet(sender.getsockname()[0], service, port))
+        arrived = [struct.unpack_from("!H", outside.recv(99), 22)[0] for _ in range(2)]
+    assert arrived == [53, 81]
+
+
+def opening_packet(source: str, target: str, port: int) -> bytes:
+    """The first segment of a TCP connection, with its checksum (RFC 9293, section 3.1)."""
+    header = struct.pack("!HHIIHH", 40_000, port, 1, 0, 0x5002, 1_000)
+    covered = socket.inet_aton(source) + socket.inet_aton(target) + struct.pack("!HH", socket.IPPROTO_TCP, 20) + header
+    return header + struct.pack("!HH", -int.from_bytes(covered) % 0xFFFF, 0)
+
+
 def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench, tmp_path: Path) -> None:
     isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/29", find_address=lambda: HOST)
     isolator.start(Log())

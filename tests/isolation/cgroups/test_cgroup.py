@@ -39,7 +39,6 @@ FILES = {
     "memory.current": "4796\n",
     "memory.stat": "shmem 96\ninactive_file 100\nactive_file 200\nslab_reclaimable 400\n",
     "memory.max": "max\n",
-    "memory.low": "0\n",
     "memory.events": "low 0\nhigh 1\nmax 2\noom 0\noom_kill 0\noom_group_kill 0\n",
     "pids.current": "2\n",
     "pids.max": "max\n",

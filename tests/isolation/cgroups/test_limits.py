@@ -83,7 +83,6 @@ def test_an_empty_request_gets_the_least_weight_and_no_limit() -> None:
         Write("cpu", "cpu.weight", "1"),
         Write("cpu", "cpu.max.burst", "0"),
         Write("cpu", "cpu.max", "max 100000"),
-        Write("memory", "memory.low", "0"),
         Write("memory", "memory.high", "max"),
         Write("memory", "memory.swap.max", "0"),
         Write("memory", "memory.oom.group", "1"),
@@ -111,7 +110,6 @@ def test_requests_and_limits_are_apart() -> None:
         "cpu.weight": "50",
         "cpu.max": "200000 100000",
         "cpu.max.burst": "50000",
-        "memory.low": "67108864",
         "memory.high": "209715200",
         "memory.max": "268435456",
         "memory.swap.max": "0",
@@ -127,7 +125,6 @@ def test_requests_and_limits_are_apart() -> None:
 def test_memory_limit_is_the_request_unless_named() -> None:
     assert contents(Limits(mem_request_bytes=64 * MIB))["memory.max"] == str(64 * MIB)
     assert contents(Limits(mem_request_bytes=64 * MIB, mem_limit_bytes=UNLIMITED))["memory.max"] == "max"
-    assert contents(Limits(mem_limit_bytes=64 * MIB))["memory.low"] == "0"
 
 
 def test_small_limits_are_raised_to_the_kernels_minimum() -> None:
@@ -135,7 +132,6 @@ def test_small_limits_are_raised_to_the_kernels_minimum() -> None:
 
     assert found["cpu.weight"] == str(WEIGHT_MIN)
     assert found["cpu.max"] == f"{QUOTA_MIN_US} {PERIOD_US}"
-    assert found["memory.low"] == str(MEM_MIN_BYTES)
     assert found["memory.max"] == str(MEM_MIN_BYTES)
 
 
@@ -167,10 +163,8 @@ def test_exactly_what_was_asked_for_is_in_the_files(limits: Limits) -> None:
         assert found["cpu.max"].startswith("max ")
     elif limit >= 10:
         assert int(found["cpu.max"].split()[0]) * 1_000 == limit * PERIOD_US
-    low, high = int(found["memory.low"]), found["memory.max"]
-    assert high == "max" or low <= int(high)
-    if limits.mem_request_bytes >= MEM_MIN_BYTES:
-        assert low == limits.mem_request_bytes
+    high = found["memory.max"]
+    assert high == "max" or limits.mem_request_bytes <= int(high)
     if limits.mem_limit_bytes is not None and limits.mem_limit_bytes >= MEM_MIN_BYTES:
         assert high == str(limits.mem_limit_bytes)
     assert ("pids.max" in found) == (limits.pids_limit is not None)

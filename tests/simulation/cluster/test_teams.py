@@ -91,6 +91,7 @@ def test_a_request_on_a_nearly_full_disk_is_committed_with_its_line() -> None:
         (Access, "may_use_role", lambda *_: True, "tasks-run-as-granted: .* role"),
         (Access, "is_kept_off_host_network", lambda *_: False, "tasks-run-as-granted: .* host's network"),
         (Access, "segment_of", lambda *_: 0, "tasks-run-as-granted: .* segment 0"),
+        (Access, "may_reach_metadata", lambda *_: True, "tasks-run-as-granted: .* metadata"),
         (Viewer, "sees", lambda *_: True, "teams-see-only-their-own"),
         (client_requests, "may_see", lambda *_: True, "teams-see-only-their-own"),
         (Access, "team_in_role", lambda *_: "ads", "tasks-run-as-granted: .* of the team 'ads'"),

@@ -24,7 +24,7 @@ from tests.protocol.access_rules import rule
 from tests.simulation.cluster.team_scene import ID, RESOURCES, TOKEN
 
 ADS = replace(rule("@ads", members="carol", users="ads", roles="ads"), network="bridge", segment="1")
-LAB = rule("@lab", members="carol lars", users="lab", roles="lab")
+LAB = rule("@lab", members="carol lars", users="lab", roles="lab", rights="metadata")
 WEB = {"name": "web", "command": ["sleep", "9000"], "cpus": 0.1}
 CREDENTIAL = acting_as(key_principal("job:carol", ["ads"]), Teardown(FrameworkId("")))
 
@@ -42,6 +42,7 @@ def test_users_and_networks_come_from_the_role() -> None:
     assert access.users_in_role("lab") == ("carol", "lab")
     assert [access.is_kept_off_host_network("carol", role) for role in ("ads", "lab")] == [True, False]
     assert [access.segment_of("carol", role) for role in ("ads", "lab")] == [1, 0]
+    assert [access.may_reach_metadata("carol", role) for role in ("ads", "lab")] == [False, True]
 
 
 def test_a_credential_has_no_rights_and_no_bounds_of_its_own() -> None:

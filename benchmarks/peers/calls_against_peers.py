@@ -22,9 +22,12 @@ from subprocess import PIPE, STDOUT
 
 from benchmarks.measuring import quiet
 from benchmarks.peers.peer_work import MANY_SLOTS, SLOW_CALLS, SYSTEMS, WORKERS, Figures
+from benchmarks.peers.quiet_ray import OWN_NETWORK
 
 HERE = Path(__file__).resolve().parent
 PEERS = HERE.parents[1] / ".venv" / "peers"
+IMPORTS = {"PYTHONPATH": str(HERE.parents[1])}
+"""The environment in which a peer's Python finds benchmarks/."""
 OURS = "mesos-actor"
 RUN_LIMIT_S = 900
 PINNED = {
@@ -76,8 +79,9 @@ def measure(python: str, system: str, calls: int, commands: int) -> Figures:
     """Run one round of one system. Exits with the system's output if it fails."""
     with tempfile.TemporaryDirectory(prefix="peer-") as directory:
         output = Path(directory) / "figures.json"
-        command = [python, str(HERE / "peer_work.py"), system, str(calls), str(commands), str(output)]
-        env = os.environ | {"PYTHONPATH": str(HERE.parents[1])}  # for its imports from benchmarks/
+        prefix = OWN_NETWORK if system == "ray" else ()
+        command = [*prefix, python, str(HERE / "peer_work.py"), system, str(calls), str(commands), str(output)]
+        env = os.environ | IMPORTS
         with subprocess.Popen(
             command, cwd=directory, env=env, stdout=PIPE, stderr=STDOUT, text=True, process_group=0
         ) as child:

@@ -22,7 +22,8 @@ import uuid
 from pathlib import Path
 
 from benchmarks.measuring import fresh_cluster, quiet
-from benchmarks.peers.calls_against_peers import HERE, OURS, interpreter
+from benchmarks.peers.calls_against_peers import HERE, IMPORTS, OURS, interpreter
+from benchmarks.peers.quiet_ray import OWN_NETWORK
 
 PLACES = ("near", "apart")
 ROWS = {
@@ -41,9 +42,10 @@ AS_OTHER_HOST = ("unshare", "-m", "sh", "-c", 'mount --bind boot_id /proc/sys/ke
 def run_work(python: str, who: str, place: str, env: dict[str, str]) -> dict[str, float]:
     with tempfile.TemporaryDirectory(prefix="peer-") as directory:
         Path(directory, "boot_id").write_text(f"{uuid.uuid4()}\n")
-        prefix = AS_OTHER_HOST if place == "apart" and who != "ray" else ()
+        ours = AS_OTHER_HOST if place == "apart" else ()
+        prefix = OWN_NETWORK if who == "ray" else ours
         command = [*prefix, python, str(HERE / "value_work.py"), who, place, "figures.json"]
-        ended = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, check=False)
+        ended = subprocess.run(command, cwd=directory, env=env | IMPORTS, capture_output=True, text=True, check=False)
         if ended.returncode:
             sys.exit(f"{who} failed with status {ended.returncode}:\n{ended.stderr}")
         return dict(json.loads(Path(directory, "figures.json").read_text()))

@@ -21,6 +21,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from benchmarks.peers.quiet_ray import import_ray
+
 WORKERS = 2
 MANY_SLOTS = 64
 RESULT_BYTES = 50 << 20
@@ -116,8 +118,8 @@ def member(calls: int, commands: int) -> Figures:
 
 
 def ray(calls: int, commands: int) -> Figures:
-    os.environ |= {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}  # loopback only
-    module = import_module("ray")
+    os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # loopback only
+    module = import_ray()
     remote = {function: module.remote(function) for function in (increment, large, command, slow_pid)}
 
     def submit(function: Any, items: Iterable[Any]) -> list[Any]:

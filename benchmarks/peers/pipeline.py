@@ -22,21 +22,20 @@ from collections.abc import Generator
 from pathlib import Path
 
 from benchmarks.measuring import fresh_cluster, quiet
-from benchmarks.peers.calls_against_peers import HERE, OURS, interpreter
+from benchmarks.peers.calls_against_peers import HERE, IMPORTS, OURS, interpreter
 from benchmarks.peers.large_values import AS_OTHER_HOST
 from benchmarks.peers.rsync_against_sshd import LAPTOP, SERVER, connect_laptop, run, run_again_in_namespaces
 from benchmarks.peers.value_work import WORKERS
 
 ROWS = {"chain": "100 MiB through five calls", "tree": "four arrays of 50 MiB, added in pairs"}
 ON_LAPTOP = ("nsenter", "--net=/run/netns/laptop")
-RAY_VARIABLES = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_AUTH_MODE": "disabled", "RAY_TMPDIR": "/run"}
 
 
 def run_work(python: str, system: str, env: dict[str, str]) -> dict[str, float]:
     with tempfile.TemporaryDirectory(prefix="peer-") as directory:
         Path(directory, "boot_id").write_text(f"{uuid.uuid4()}\n")
         command = [*ON_LAPTOP, *AS_OTHER_HOST, python, str(HERE / "value_work.py"), system, "laptop", "figures.json"]
-        subprocess.run(command, cwd=directory, env=env, check=True)
+        subprocess.run(command, cwd=directory, env=env | IMPORTS, check=True)
         return dict(json.loads(Path(directory, "figures.json").read_text()))
 
 
@@ -59,9 +58,9 @@ def measure_ours() -> dict[str, float]:
 
 
 def measure_ray(python: str) -> dict[str, float]:
-    env = os.environ | RAY_VARIABLES | {"PEER_ADDRESS": f"{SERVER}:6379", "OWN_IP": LAPTOP}
-    ray = str(Path(python).with_name("ray"))
-    start = (ray, "start", "--object-store-memory", str(1_500 << 20), "--node-ip-address")
+    env = os.environ | IMPORTS | {"RAY_TMPDIR": "/run", "PEER_ADDRESS": f"{SERVER}:6379", "OWN_IP": LAPTOP}
+    ray = (python, "-m", "benchmarks.peers.quiet_ray")
+    start = (*ray, "start", "--object-store-memory", str(1_500 << 20), "--node-ip-address")
     head = (*start, SERVER, "--num-cpus", str(WORKERS), "--head", "--include-dashboard", "false")
     try:
         subprocess.check_output(head, env=env)
@@ -70,7 +69,7 @@ def measure_ray(python: str) -> dict[str, float]:
         )
         return run_work(python, "ray", env)
     finally:
-        subprocess.check_output((ray, "stop", "--force"), env=env)  # it sees only the processes of our namespace
+        subprocess.check_output((*ray, "stop", "--force"), env=env)  # it sees only the processes of our namespace
 
 
 def measure_dask(python: str) -> dict[str, float]:

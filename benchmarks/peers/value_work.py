@@ -20,6 +20,8 @@ from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from benchmarks.peers.quiet_ray import import_ray
+
 WORKERS = 2
 READERS = 8
 READ_MIB = 500
@@ -128,16 +130,13 @@ def ray_system(ray: Any) -> System:
 
 
 def time_ray(where: str) -> dict[str, float]:
-    os.environ |= {"RAY_USAGE_STATS_ENABLED": "0", "RAY_AUTH_MODE": "disabled"}
     if where == "laptop":
-        ray = import_module("ray")
+        ray = import_ray()
         with ray.init(os.environ["PEER_ADDRESS"], _node_ip_address=os.environ["OWN_IP"], logging_level="ERROR"):
             return time_rows(ray_system(ray), PIPELINES)
 
     os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # loopback only
-    ray = import_module("ray")
-    # The dashboard's process asks for a cloud's metadata, whatever the settings say.
-    import_module("ray._private.node").Node.start_api_server = lambda *_, **__: None
+    ray = import_ray()
     cluster = import_module("ray.cluster_utils").Cluster()
     for cpus in (0, WORKERS) if where == "apart" else (WORKERS,):
         cluster.add_node(num_cpus=cpus, object_store_memory=1_500 << 20, include_dashboard=False)

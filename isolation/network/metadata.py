@@ -6,7 +6,7 @@ its bridge network. No download or pull asks them.
 
 from __future__ import annotations
 
-from ipaddress import IPv4Address, IPv6Address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 
 METADATA_IPV4 = (
     IPv4Address("169.254.169.254"),  # nearly all clouds
@@ -37,4 +37,4 @@ addresses.
 
 def is_metadata_service(address: IPv4Address | IPv6Address) -> bool:
     """Whether a cloud has its metadata service at `address`, on whichever link."""
-    return any(address.packed == known.packed for known in (*METADATA_IPV4, *METADATA_IPV6))
+    return ip_address(address.packed) in (*METADATA_IPV4, *METADATA_IPV6)

@@ -226,6 +226,14 @@ class Health:
             ctx.persist(IDENTITY_KEY, registration.identity)
         # Without cgroups, a GPU is only a name. It may stand for a device that the agent cannot find.
         self._is_counted = self._settings.assigns_gpus or registration.identity.found_gpus >= self._declared_gpus
+        if counted.fault:
+            text = f"the host can use {counted.count} of its {self._declared_gpus} GPUs: {counted.fault}"
+            self._conditions.report(ctx, GPUS, text)
+        elif self._is_counted and counted.count < self._declared_gpus:
+            names = f"; {', '.join(counted.missing)} cannot be found" if counted.missing else ""
+            self._conditions.report(ctx, GPUS, f"the host has {counted.count} of its {self._declared_gpus} GPUs{names}")
+        else:
+            self._conditions.clear(ctx, GPUS)
         if not self._is_counted:
             return
 
@@ -239,12 +247,6 @@ class Health:
         if not self._settings.assigns_gpus:
             self._workload.present_gpus = counted.present
         self._present_gpus = counted.count
-
-        if counted.count >= self._declared_gpus:
-            self._conditions.clear(ctx, GPUS)
-        else:
-            names = f"; {', '.join(counted.missing)} cannot be found" if counted.missing else ""
-            self._conditions.report(ctx, GPUS, f"the host has {counted.count} of its {self._declared_gpus} GPUs{names}")
 
     def declare_held_gpus(self, ctx: Context) -> None:
         """Declare the lost GPUs that recovered tasks hold, and no others. Call this before the agent registers."""

@@ -39,8 +39,10 @@ AMD: Final = "0x1002"
 """AMD's PCI vendor id."""
 INTEL: Final = "0x8086"
 """Intel's PCI vendor id."""
+NVIDIA_UVM: Final = "/dev/nvidia-uvm"
+"""The node of NVIDIA's unified memory, without which no CUDA program starts."""
 _SHARED_NODES: Final[dict[str, tuple[str, ...]]] = {
-    NVIDIA: ("/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools"),
+    NVIDIA: ("/dev/nvidiactl", NVIDIA_UVM, "/dev/nvidia-uvm-tools"),
     AMD: ("/dev/kfd",),
     INTEL: (),
 }
@@ -81,6 +83,8 @@ class Gpu(msgspec.Struct, frozen=True):
     """A warning about what an image will lack with this GPU."""
     uuid: str = ""
     """`GPU-…` for NVIDIA's cards, else empty."""
+    fault: str = ""
+    """Why no task may get this GPU. It is listed all the same, since its driver numbers it."""
 
     @property
     def devices(self) -> tuple[Node, ...]:
@@ -89,7 +93,7 @@ class Gpu(msgspec.Struct, frozen=True):
 
 
 def discover(root: str = "/") -> tuple[Gpu, ...]:
-    """The usable GPUs, in the order in which they are given out. Missing files are not an error."""
+    """The GPUs, in the order in which they are given out. Missing files are not an error."""
     top = Path(root)
     cards = _cards(top)
     descriptions, problems = cdi.read_gpus(top)
@@ -174,8 +178,21 @@ def _cards(top: Path) -> list[Gpu]:
         shared = filter(None, (_node(top, path) for path in _SHARED_NODES.get(vendor, ())))
         model = text_of(device / "device")
         uuid = _nvidia_fact(top, device.name, "GPU UUID")
-        cards.append(Gpu(device.name, vendor, model, tuple(sorted(nodes)), tuple(shared), uuid=uuid))
+        fault = f"CUDA needs {NVIDIA_UVM}, which is missing" if vendor == NVIDIA and not _node(top, NVIDIA_UVM) else ""
+        cards.append(Gpu(device.name, vendor, model, tuple(sorted(nodes)), tuple(shared), uuid=uuid, fault=fault))
     return cards
+
+
+def lacks_nvidia_uvm(root: str = "/") -> bool:
+    """Whether the host has a card of NVIDIA, but not `NVIDIA_UVM`."""
+    top = Path(root)
+    return _node(top, NVIDIA_UVM) is None and any(card.vendor == NVIDIA for card in _cards(top))
+
+
+def nvidia_minors(root: str = "/") -> list[str]:
+    """The minor numbers of the cards that NVIDIA's driver lists."""
+    top = Path(root)
+    return list(filter(str.isdigit, (_nvidia_fact(top, card.address, "Device Minor") for card in _cards(top))))
 
 
 def _can_compute(card: Gpu) -> bool:

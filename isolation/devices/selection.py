@@ -9,7 +9,8 @@ from pathlib import Path
 
 import msgspec
 
-from mesos_actor.isolation.devices.discovery import Gpu, discover
+from mesos_actor.isolation.devices.discovery import Gpu
+from mesos_actor.isolation.devices.nvidia_nodes import GpuFinder
 from mesos_actor.isolation.devices.readings import read_gpus
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.pipeline.records import Assigned
@@ -39,10 +40,10 @@ class GpuSelection:
     although the indexes change. The methods block, and may be called on any thread.
     """
 
-    def __init__(self, count: int, names: Sequence[str] = (), find: Callable[[], Sequence[Gpu]] = discover) -> None:
+    def __init__(self, count: int, names: Sequence[str] = (), find: Callable[[], Sequence[Gpu]] | None = None) -> None:
         self._count = count
         self._names = tuple(names[:count])
-        self._find = find
+        self._find = find or GpuFinder()
         self._lock = threading.Lock()
         #: place among the declared GPUs -> the address of its card
         self._addresses: dict[int, str] = {}
@@ -77,6 +78,7 @@ class GpuSelection:
         with self._lock:
             names = dict(enumerate(self._names)) | self._addresses
             lost = tuple(self._name_of(place) for place in sorted(self._addresses) if place not in cards)
+            fault = next((gpu.fault for gpu in found if gpu.fault and gpu.address in self._addresses.values()), "")
         missing = tuple(names[place] for place in sorted(names) if place not in cards)
 
         present = {}
@@ -88,7 +90,7 @@ class GpuSelection:
 
         addresses = {gpu.address for gpu in found}
         stranded = tuple(held.container_id for held in assignments if not addresses.issuperset(held.names))
-        return GpusCounted(len(cards), missing, present=present, stranded=stranded, lost=lost)
+        return GpusCounted(len(cards), missing, present=present, stranded=stranded, lost=lost, fault=fault)
 
     def measure(self, assignments: Iterable[Assigned] = (), root: str = "/") -> GpusMeasured:
         """Return a reading of each selected GPU that the host has now, and which containers have which."""
@@ -113,7 +115,7 @@ class GpuSelection:
             self._save()
             addresses = sorted(self._addresses.items())
 
-        by_address = {gpu.address: gpu for gpu in found}
+        by_address = {gpu.address: gpu for gpu in found if not gpu.fault}
         return {place: by_address[address] for place, address in addresses if address in by_address}
 
     def _save(self) -> None:

@@ -110,6 +110,8 @@ class GpusCounted(Message, frozen=True):
     """The containers to which the containerizer has assigned a card that is missing now."""
     lost: tuple[str, ...] = ()
     """The declared names of the missing GPUs that have been there since the host's boot."""
+    fault: str = ""
+    """Why cards that the host has count as missing."""
 
 
 GPU_INTERVAL_US = 5_000_000

@@ -39,6 +39,8 @@ class MachineHealth:
         self.spells: list[Spell] = []
         self.gpus: int | None = None
         """How many GPUs can be found now. None: the agent does not look for them."""
+        self.gpu_fault = ""
+        """Why the cards that cannot be found are of no use, if the agent can tell."""
         self.gpu_losses_us: list[int] = []
         self.stranded: tuple[ContainerId, ...] = ()
         """The containers whose card is missing, on a host whose containerizer assigns the cards."""
@@ -52,7 +54,8 @@ class MachineHealth:
         self._most_gpus = max(self._most_gpus, count)
         names = map(str, range(self._most_gpus - count, self._most_gpus))
         lost = tuple(map(str, range(self._most_gpus - count)))
-        return GpusCounted(count, present={name: name for name in names}, stranded=self.stranded, lost=lost)
+        present = {name: name for name in names}
+        return GpusCounted(count, present=present, stranded=self.stranded, lost=lost, fault=self.gpu_fault)
 
     def lose_gpu(self) -> None:
         """Let one GPU disappear."""

@@ -299,6 +299,21 @@ def test_gpus_that_are_missing_after_a_reboot_are_never_offered(assigns_gpus: bo
     assert titles(sim) == [("warning", "agent-gpus", "agent0 has lost GPUs")]
 
 
+@pytest.mark.parametrize("assigns_gpus", [True, False])
+def test_status_says_why_cards_cannot_be_used_until_they_can(assigns_gpus: bool) -> None:
+    sim, agent = gpu_host(assigns_gpus, found=0)
+    agent.health.gpu_fault = "CUDA needs /dev/nvidia-uvm"
+    restart(sim, agent)
+    (problem,) = rows(sim, "problems")
+    assert "can use 0 of its 2 GPUs: CUDA needs /dev/nvidia-uvm" in problem["text"]
+
+    agent.health.gpus = 2
+    agent.health.gpu_fault = ""
+    sim.run(20)
+    assert offered_gpus(sim) == 2
+    assert titles(sim) == []
+
+
 def test_without_cgroups_a_task_whose_card_went_before_the_agents_restart_runs_again() -> None:
     sim, agent = gpu_host(assigns_gpus=False)
     sim.play([batch(0, "train", 200, instances=2, gpus=1)])

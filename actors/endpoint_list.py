@@ -69,6 +69,8 @@ class EndpointList(msgspec.Struct, frozen=True):
     """Whether the leader is new, and does not know `resting` yet."""
     is_withheld: bool = False
     """Whether the leader does not know the addresses of all instances yet. `endpoints` then stays as it was."""
+    has_names_below: bool = False
+    """Whether the name is no service's, but the end of one, as `ads` is of `web.ads`. Known only if asked for."""
 
     def has_lost(self, place: str) -> bool:
         """Whether no instance is at this `Endpoint.place` any more, and none is expected back there."""
@@ -81,7 +83,7 @@ class EndpointList(msgspec.Struct, frozen=True):
         leader does not empty the list. So do those on agents that were lost with nearly all others."""
         start = max((at for at, row in enumerate(rows) if row["kind"] == "service"), default=None)
         if start is None:
-            return EndpointList()
+            return EndpointList(has_names_below=any(row["kind"] == "parent" for row in rows))
         if rows[start].get("is_withheld"):
             return EndpointList(self.endpoints, exists=True, is_withheld=True)
 

@@ -100,7 +100,7 @@ def dns(
     from mesos_actor.features.dns.shell.server import Zone, serving
 
     async def serve(client: Client) -> None:
-        cache = EndpointCache(partial(refreshed, client), lambda text: note(f"mesos-actor: {text}"))
+        cache = EndpointCache(partial(refreshed, client, with_parents=True), lambda text: note(f"mesos-actor: {text}"))
         async with serving(Zone(domain, ttl, cache.look_up), bind, port) as bound:
             note(f"serving the zone {domain} on {bind}, port {bound}")
             await asyncio.Event().wait()

@@ -4,7 +4,8 @@ A service is named by `NAME` (a built-in service), by `TASK.FRAMEWORK` (the task
 as in Mesos-DNS), or by a framework id. A name may be followed by `.ROLE`. `N.NAME` is one instance of a
 service, and `all.NAME` every instance; both list instances that are not ready yet. The first row has the kind
 `service`, the others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list
-starts again with a `service` row.
+starts again with a `service` row. With `parents` in the match, an unknown name in which a known one ends has one row of
+the kind `parent`.
 
 For a service with volumes, those two names answer from the instances' stable identities, whether the instances run or
 not.
@@ -67,6 +68,10 @@ def candidates(
 ) -> Iterator[Candidate]:
     """Yield the rows of `match["service"]` after a cursor, as `queries.Candidate`s."""
     sources = _sources(viewer, cluster, match.get("service", ""))
+    if not sources and "parents" in match and _has_names_below(viewer, cluster, match.get("service", "")):
+        yield f"{term}.-1", lambda: {"kind": "parent"}, 1
+        return
+
     last = after[1] if after[0] == term else -1
     if sources and _has_identities(sources[0]):
         yield from _identity_candidates(cluster, sources[0], term, after)
@@ -254,6 +259,17 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
         ending = ending_of(owned[0][0].info.roles)
         owned = [source for source in owned if ending_of(source[0].info.roles) == ending]
     return [source for source in owned if source[0].info.name == service] or owned
+
+
+def _has_names_below(viewer: Viewer, cluster: ClusterState, name: str) -> bool:
+    """Whether the viewer can look up a name that ends in `.NAME`."""
+    if _sources(viewer, cluster, f"task.{name}"):  # any first label finds a framework that is no service
+        return True
+
+    below = cluster.framework_index.below(dns_name(name))
+    if viewer.sees_all or not below:
+        return bool(below)
+    return any(framework.framework_id in below for framework in viewer.frameworks())
 
 
 def name_for(job: FrameworkEntry, viewer: Viewer, cluster: ClusterState, service: str) -> str:

@@ -17,6 +17,8 @@ from mesos_actor.protocol.passed_variables import SECRET_LABEL
 Key = tuple[str, str]
 End = tuple[int, FrameworkId]
 """When a framework was removed, and its id."""
+MAX_PARENTS = 8
+"""The most endings of one name under which a framework is entered."""
 _ALL: Key = ("all", "")
 _STAND_INS: Key = ("stand-ins", "")
 
@@ -124,6 +126,10 @@ class FrameworkIndex:
         """Return the live frameworks whose `ending_of` is `ending`."""
         return self._ids.get(("ending", ending), ())
 
+    def below(self, parent: str) -> Collection[FrameworkId]:
+        """Return the live frameworks whose `dns_name` ends in `.PARENT`, with or without their role."""
+        return self._ids.get(("below", parent), ())
+
 
 def ending_of(roles: Sequence[str]) -> str:
     """The `.ROLE` that may follow the name of a framework with these roles, as a `dns_name`."""
@@ -140,8 +146,16 @@ def _lasting_keys(info: FrameworkInfo) -> list[Key]:
 
 
 def _live_keys(info: FrameworkInfo) -> list[Key]:
-    names = [("name", dns_name(info.name)), ("ending", ending_of(info.roles))]
+    name = dns_name(info.name)
+    ending = ending_of(info.roles)
+    parents = {whole[at + 1 :]: None for whole in (name, name + ending) for at in _find_dots(whole)}
+    names = [("name", name), ("ending", ending), *(("below", parent) for parent in parents)]
     return [*_keys(info.principal, info.roles), *names, *_lasting_keys(info)]
+
+
+def _find_dots(name: str) -> list[int]:
+    """The places of the last dots. A name of more labels would only fill the index."""
+    return [at for at, character in enumerate(name) if character == "."][-MAX_PARENTS:]
 
 
 def _ended_keys(info: FrameworkInfo) -> list[tuple[Key, str]]:

@@ -27,9 +27,10 @@ def poll_interval_s(known: EndpointList) -> float:
     return max(POLL_S, POLL_PER_ENDPOINT_S * len(known.endpoints))
 
 
-async def refreshed(client: Client, service: str, known: EndpointList) -> EndpointList:
-    """Return `known` updated by one query. Raises Unavailable."""
-    return known.updated(await client.query("endpoints", {"service": service}))
+async def refreshed(client: Client, service: str, known: EndpointList, *, with_parents: bool = False) -> EndpointList:
+    """Return `known` updated by one query; `with_parents` asks for `has_names_below`. Raises Unavailable."""
+    match = {"service": service, "parents": "yes"} if with_parents else {"service": service}
+    return known.updated(await client.query("endpoints", match))
 
 
 async def read_endpoints(client: Client, service: str) -> EndpointList:

@@ -11,15 +11,16 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, cast
 
 import dns.name
 import dns.rcode
+import dns.rdata
 import dns.rrset
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, SOA, SRV, A
 
 from mesos_actor.actors.endpoint_list import Endpoint, EndpointList
+from mesos_actor.features.dns.shell.datagrams import Datagram, DatagramSocket
 from mesos_actor.features.dns.shell.wire import (
     MAX_RECORDS,
     Answer,
@@ -36,9 +37,12 @@ MAX_ANSWERS = 2_000
 """The most questions whose answers are kept. The largest answer has about 100 kB."""
 MAX_DOMAIN_CHARS = 200
 """The longest domain of the zone."""
+TARGETS = "addr"
+"""The name below which the targets of SRV records lie."""
 _DOMAIN = re.compile(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*\.?", re.IGNORECASE | re.ASCII)
 _SRV_NAME = re.compile(r"(?:_([^.]+)\.)?_([^.]+)\._(tcp|udp)(\..+)?")
-_TARGET_NAME = re.compile(r"([0-9a-f]{8}|[0-9a-f]{32})\.addr")
+_PROTOCOL_NAME = re.compile(r"_(?:tcp|udp)(?:\.(.+))?")
+_TARGET_NAME = re.compile(rf"([0-9a-f]{{8}}|[0-9a-f]{{32}})\.{TARGETS}")
 
 LookUp = Callable[[str], Awaitable[EndpointList]]
 """A function that returns a service's endpoints, whose hosts are IP addresses. Raises Unavailable."""
@@ -54,6 +58,8 @@ class _Subject:
     """The name without the zone's domain."""
     service: str
     """The service whose endpoints the name stands for; empty if its records never change."""
+    is_parent: bool = False
+    """Whether the name has no records of its own, and exists for the sake of those below it (RFC 8020)."""
     answer: Answer | None = None
     endpoints: tuple[Endpoint, ...] = ()
 
@@ -96,8 +102,12 @@ class Zone:
             except Unavailable:
                 return Answer(dns.rcode.SERVFAIL)
             if not found.exists:
-                return self._no_name
+                is_srv = _SRV_NAME.fullmatch(subject.label) is not None  # no other service's name ends in one
+                has_names_below = subject.label == TARGETS or (found.has_names_below and not is_srv)
+                return self._no_records if has_names_below else self._no_name
             endpoints = found.endpoints
+        if subject.is_parent:
+            return self._no_records
 
         if subject.answer is None or (endpoints is not subject.endpoints and endpoints != subject.endpoints):
             subject.answer = self._build_answer(subject, endpoints)
@@ -116,6 +126,8 @@ class Zone:
             service = ""
         elif srv := _SRV_NAME.fullmatch(label):
             service = srv[2] + (srv[4] or "")
+        elif protocol := _PROTOCOL_NAME.fullmatch(label):
+            return _Subject(name, rdtype, label, protocol[1] or "", is_parent=True)
         return _Subject(name, rdtype, label, service)
 
     def _build_answer(self, subject: _Subject, endpoints: Sequence[Endpoint]) -> Answer:
@@ -152,16 +164,18 @@ class Zone:
             named = (port for port in endpoint.ports if port_name in ("", port.name.lower()))
             port = next((port for port in named if protocol in (port.protocol.lower() or protocol)), None)
             if port is not None:
-                target = dns.name.from_text(f"{ipaddress.ip_address(endpoint.host).packed.hex()}.addr", self._origin)
+                target = dns.name.from_text(
+                    f"{ipaddress.ip_address(endpoint.host).packed.hex()}.{TARGETS}", self._origin
+                )
                 targets[target] = endpoint.host
-                answer.append(dns.rrset.from_text(name, self._ttl_s, IN, SRV, f"0 1 {port.number} {target}"))
+                # As plain bytes, since dnspython before 2.9 compresses the target, which RFC 2782 forbids.
+                record = dns.rdata.from_text(IN, SRV, f"0 1 {port.number} {target}").to_generic()
+                answer.append(dns.rrset.from_rdata(name, self._ttl_s, record))
         return answer, [self._address(target, host) for target, host in targets.items()]
 
 
 MAX_PENDING = 1_000
 """Limit on unanswered UDP queries; further ones are dropped, and their clients retry."""
-MAX_UNSENT_BYTES = 1 << 20
-"""The size of unsent UDP responses at which further queries are dropped."""
 MAX_CONNECTIONS = 200
 """The most open TCP connections. A further TCP connection closes the oldest, so idle clients keep nobody out."""
 MAX_QUERY_BYTES = 1_024
@@ -172,25 +186,22 @@ BIND_ATTEMPTS = 10
 """The most attempts to bind port 0, since the free TCP port may be taken for UDP."""
 
 
-class _Server(asyncio.DatagramProtocol):
+class _Server:
     def __init__(self, zone: Zone) -> None:
         self._zone = zone
         self._pending: set[asyncio.Task[None]] = set()
         self._connections: dict[asyncio.StreamWriter, None] = {}
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._udp = cast(Any, transport)  # the selector's datagram transport also has flow control
-
-    def datagram_received(self, data: bytes, addr: Any) -> None:
-        is_below_limit = len(self._pending) < MAX_PENDING and self._udp.get_write_buffer_size() < MAX_UNSENT_BYTES
-        if is_below_limit and len(data) <= MAX_QUERY_BYTES:
-            task = asyncio.create_task(self._reply(data, addr))
+    def take(self, query: Datagram) -> None:
+        """Begin to answer a query that has come by UDP."""
+        if len(self._pending) < MAX_PENDING:
+            task = asyncio.create_task(self._reply(query))
             self._pending.add(task)
             task.add_done_callback(self._pending.discard)
 
-    async def _reply(self, packet: bytes, client: Any) -> None:
-        if response := await self._zone.answer(packet, over_tcp=False):
-            self._udp.sendto(response, client)
+    async def _reply(self, query: Datagram) -> None:
+        if response := await self._zone.answer(query.data, over_tcp=False):
+            query.reply(response)
 
     async def converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answer one TCP client until the client leaves, idles or sends something other than a query."""
@@ -219,15 +230,15 @@ class _Server(asyncio.DatagramProtocol):
 async def serving(zone: Zone, host: str, port: int) -> AsyncIterator[int]:
     """Serve `zone` during the block, and yield the port; port 0 chooses a free one. Raises ConfigError."""
     server = _Server(zone)
-    loop = asyncio.get_running_loop()
     for attempts_left in reversed(range(1 if port else BIND_ATTEMPTS)):
         with contextlib.ExitStack() as stack:
             try:
                 tcp = await asyncio.start_server(server.converse, host, port)
                 stack.callback(tcp.close)
                 bound = tcp.sockets[0].getsockname()[1]
-                udp, _ = await loop.create_datagram_endpoint(lambda: server, (host, bound))
-                stack.callback(udp.close)
+                for listener in tcp.sockets:
+                    udp = DatagramSocket(listener.family, listener.getsockname(), MAX_QUERY_BYTES, server.take)
+                    stack.callback(udp.close)
             except (OSError, UnicodeError) as error:
                 if attempts_left and getattr(error, "errno", 0) == errno.EADDRINUSE:
                     continue

@@ -20,6 +20,7 @@ from mesos_actor.protocol.messages.containers import KillContainer
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, submission, submit
+from tests.features.jobs.job_cluster import rows as query_rows
 from tests.simulation.cluster.endpoint_rows import listed, rows, running
 
 WEB = {"name": "web", "command": ["sleep", "1000000"], "instances": 2, "ports": 2}
@@ -195,3 +196,16 @@ def test_single_instances_and_unready_peers_have_names() -> None:
     kill_first(sim)
     assert listed(sim, "0.web") == []
     assert listed(sim, "all.web") == BOTH[1:]
+
+
+def test_the_name_server_learns_which_names_have_others_below_them() -> None:
+    sim = serving()
+    submit(sim, "batch", {"name": "etl.daily", "role": "ads", "task": [{"name": "db", "command": WEB["command"]}]})
+    sim.run(2)
+
+    def has_names_below(name: str) -> bool:
+        return EndpointList().updated(query_rows(sim, "endpoints", service=name, parents="yes")).has_names_below
+
+    assert all(map(has_names_below, ("ads", "daily", "daily.ads", "etl.daily", "etl.daily.ads")))
+    assert not any(map(has_names_below, ("etl", "aily", "other.ads")))
+    assert rows(sim, "ads") == []

@@ -34,7 +34,7 @@ LISTS = {"web": on("10.0.0.1"), "db.marathon": on("::1"), "idle": on(), "big": o
 async def look_up(service: str) -> EndpointList:
     if service == "outage":
         raise Unavailable("no master")
-    return LISTS.get(service, EndpointList())
+    return LISTS.get(service, EndpointList(has_names_below=service == "marathon"))
 
 
 ZONE = Zone("mesos", 1, look_up)
@@ -52,6 +52,13 @@ ZONE = Zone("mesos", 1, look_up)
         ("0a000001.addr.mesos", "A", "NOERROR", ["10.0.0.1"]),
         ("idle.mesos", "A", "NOERROR", []),
         ("other.mesos", "A", "NXDOMAIN", []),
+        ("_tcp.mesos", "A", "NOERROR", []),
+        ("addr.mesos", "A", "NOERROR", []),
+        ("marathon.mesos", "A", "NOERROR", []),
+        ("_udp.marathon.mesos", "SRV", "NOERROR", []),
+        ("_tcp.web.mesos", "A", "NOERROR", []),
+        ("_tcp.other.mesos", "A", "NXDOMAIN", []),
+        ("_marathon._tcp.mesos", "SRV", "NXDOMAIN", []),
         ("outage.mesos", "A", "SERVFAIL", []),
         ("example.com", "A", "REFUSED", []),
     ],
@@ -167,3 +174,21 @@ def test_the_cache_shares_one_query_and_outlasts_the_masters(monkeypatch: pytest
     asyncio.run(ask())
     assert answers == []
     assert errors == ["no master"]
+
+
+@pytest.mark.parametrize("bound", ["0.0.0.0", "127.0.0.2"])
+def test_the_answer_comes_from_the_address_that_was_asked(bound: str) -> None:
+    async def ask() -> None:
+        query = dns.message.make_query("web.mesos", "A")
+        async with serving(ZONE, bound, 0) as port:
+            # Like a resolver, dnspython refuses an answer from another address.
+            response = await dns.asyncquery.udp(query, "127.0.0.2", 120, port, source="127.0.0.1")
+        assert str(response.answer[0][0]) == "10.0.0.1"
+
+    asyncio.run(ask())
+
+
+def test_the_target_of_a_service_record_is_not_compressed() -> None:
+    """RFC 2782 forbids that, and Go's resolver once refused such an answer."""
+    packet = asyncio.run(ZONE.answer(dns.message.make_query("_web._tcp.mesos", "SRV").to_wire(), False))
+    assert b"\x00\x50\x080a000001\x04addr\x05mesos\x00" in packet

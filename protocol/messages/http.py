@@ -30,7 +30,9 @@ class HttpRequest(Message, frozen=True):
     query: str = ""
     """The URL's query string, not decoded."""
     headers: dict[str, str] = {}
-    """The HTTP headers. Names are in lower case. A repeated header keeps its last value."""
+    """The HTTP headers. Names are in lower case, and the lines of a repeated header are joined with commas. The body's
+    type and encoding are in lower case and without parameters. The scheme of `authorization` is written like `Bearer`.
+    """
     body: bytes = b""
     """The HTTP request's body, already decompressed."""
     more: bool = False

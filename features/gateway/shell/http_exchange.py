@@ -6,7 +6,6 @@ As in Apache Mesos, a connection is closed after a streamed response, and a furt
 from __future__ import annotations
 
 import asyncio
-import re
 import zlib
 from collections import deque
 from collections.abc import Callable
@@ -16,6 +15,7 @@ from urllib.parse import unquote
 
 from aiohttp import HttpVersion11, web
 
+from mesos_actor.features.gateway.headers import accepts_gzip, read_headers
 from mesos_actor.features.gateway.shell.cpu_time import work_ns
 from mesos_actor.features.gateway.shell.fair_queue import FairQueue
 from mesos_actor.features.gateway.shell.http_connection import MAX_HEADER_BYTES, SERVER_NAME, HttpConnection
@@ -59,7 +59,7 @@ class Exchange:
         self.method = request.method
         self.path = unquote(request.rel_url.raw_path.encode("ascii", "replace"))
         self.query = request.rel_url.raw_query_string.encode("ascii", "replace").decode()
-        self.headers = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in request.raw_headers}
+        self.headers = read_headers(request.raw_headers)
         self.body = bytearray()
         self.more = server.streams_requests and self.headers.get("content-type") == STREAMED
         """Whether the body is passed on as it arrives."""
@@ -96,7 +96,7 @@ class Exchange:
             self._chunks.append(body)
         else:
             # Not left to aiohttp, which would compress in a thread, where the fair queue cannot measure the time.
-            if len(body) >= MIN_GZIP_BYTES and _accepts_gzip(self.headers.get("accept-encoding", "")):
+            if len(body) >= MIN_GZIP_BYTES and accepts_gzip(self.headers.get("accept-encoding", "")):
                 headers.append(("Content-Encoding", "gzip"))
                 body = zlib.compress(body, GZIP_LEVEL, wbits=31)
             self._response = web.Response(status=response.status, headers=headers, body=body)
@@ -261,14 +261,6 @@ class Exchange:
                 self._on_drained()
                 self._on_drained = None
             await self._wait()
-
-
-def _accepts_gzip(accept_encoding: str) -> bool:
-    for encoding in accept_encoding.split(","):
-        name, _, quality = encoding.replace(" ", "").partition(";")
-        if name in ("gzip", "*") and not re.fullmatch(r"q=0(\.0*)?", quality):
-            return True
-    return False
 
 
 def _decompress(body: bytearray) -> bool:

@@ -28,6 +28,7 @@ from mesos_actor.actors.agent_parts.exec_sessions import (
 from mesos_actor.actors.agent_parts.workload import Executor, TaskRun
 from mesos_actor.actors.composition import on_event
 from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, answer, refuse
+from mesos_actor.features.gateway.headers import choose_media_type
 from mesos_actor.features.mesos_api.conversion.translation import Json, command_of
 from mesos_actor.features.mesos_api.encoding.codec import PROTOBUF, READERS, accepted_kind, records
 from mesos_actor.features.mesos_api.encoding.recordio import RecordReader
@@ -151,7 +152,7 @@ class NestedContainers:
         self._stream_output(ctx, request, start_of(call, SESSION))
 
     def _stream_output(self, ctx: Context, request: HttpRequest, start: StartExec | AttachContainer) -> None:
-        wrapped = request.headers.get("accept") == RECORDIO
+        wrapped = choose_media_type(request.headers.get("accept", ""), (JSON, PROTOBUF, RECORDIO)) == RECORDIO
         accept = request.headers.get("message-accept" if wrapped else "accept", JSON)
         media_type = accepted_kind(replace(request, headers={"accept": accept}))
         headers: Headers = (("Content-Type", media_type),)

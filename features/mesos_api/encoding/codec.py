@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from mesos_actor.features.gateway.answers import JSON, CallError, check_method, only_reading
+from mesos_actor.features.gateway.headers import choose_media_type
 from mesos_actor.features.mesos_api.encoding import json_reader, wire
 from mesos_actor.features.mesos_api.encoding.recordio import record
 from mesos_actor.features.mesos_api.encoding.schema import MAX_VALUES, message, struct
@@ -118,13 +119,11 @@ def check_post(request: HttpRequest) -> None:
 
 
 def accepted_kind(request: HttpRequest) -> str:
-    """Return the response's media type: JSON if `Accept` allows it, else protobuf. Raises CallError for neither."""
-    wanted = [part.partition(";")[0].strip() for part in request.headers.get("accept", "*/*").split(",")]
-    if any(media_type in ("*/*", "application/*", JSON) for media_type in wanted):
-        return JSON
-    if PROTOBUF in wanted:
-        return PROTOBUF
-    raise CallError(406, f"Expecting 'Accept' to allow '{PROTOBUF}' or '{JSON}'")
+    """Return the response's media type: JSON, unless `Accept` prefers protobuf. Raises CallError for neither."""
+    media_type = choose_media_type(request.headers.get("accept", ""), (JSON, PROTOBUF))
+    if media_type is None:
+        raise CallError(406, f"Expecting 'Accept' to allow '{PROTOBUF}' or '{JSON}'")
+    return media_type
 
 
 # -- calls -------------------------------------------------------------------------------------------------------------

@@ -11,6 +11,7 @@ from msgspec.json import encode
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.metrics.series import Metrics, mesos_named
 from mesos_actor.features.gateway.answers import STATUS_TEXTS, CallError, answer, answer_data
+from mesos_actor.features.gateway.headers import read_weights, weight_of
 from mesos_actor.features.gateway.routes import Route, query_of
 from mesos_actor.features.mesos_api.conversion.mesos_names import MESOS_VERSION
 from mesos_actor.features.mesos_api.conversion.translation import Json
@@ -119,7 +120,9 @@ class ProcessEndpoints:
             Scrape,  # a process that nobody scrapes does not pay for the library
         )
 
-        open_metrics = OPEN_METRICS in request.headers.get("accept", "")
+        # Only a scraper that names OpenMetrics gets it.
+        weights = read_weights(request.headers.get("accept", ""))
+        open_metrics = bool(weights.get(OPEN_METRICS)) and weights[OPEN_METRICS] >= weight_of("text/plain", weights)
         kind = f"{OPEN_METRICS}; version=1.0.0" if open_metrics else "text/plain; version=0.0.4"
 
         def tell(ctx: Context, metrics: Metrics) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import re
 import threading
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
@@ -28,6 +29,8 @@ POOL_TAG = "mesos-actor:pool"
 """The EC2 tag that holds the pool's name."""
 HOST_TAG = "mesos-actor:host"
 """The EC2 tag that holds the host's name."""
+TEMPLATE_ID = re.compile(r"lt-[0-9a-f]{8,17}")
+"""The id of a launch template. A template's name may begin like one."""
 LIVE_STATES = ["pending", "running", "stopping", "stopped"]
 """The states of an EC2 instance that runs or could run again."""
 CREDENTIAL_ERRORS = ("AuthFailure", "ExpiredToken", "InvalidClientTokenId", "RequestExpired", "SignatureDoesNotMatch")
@@ -73,7 +76,7 @@ class Ec2Provider:
 
     def launch(self, host: str, script: str) -> str:
         template = self._table.launch_template
-        key = "LaunchTemplateId" if template.startswith("lt-") else "LaunchTemplateName"
+        key = "LaunchTemplateId" if TEMPLATE_ID.fullmatch(template) else "LaunchTemplateName"
         tags = [{"Key": name, "Value": value} for name, value in (self._marks | {HOST_TAG: host, "Name": host}).items()]
         reservation = self._call(
             lambda client: client.run_instances(

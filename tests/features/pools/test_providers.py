@@ -127,6 +127,17 @@ def test_each_host_has_one_client_token(stubber: Any) -> None:
     assert {request["MaxCount"] for request in requests} == {1}
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("template", "key"), [("lt-0abcd290751193123", "Id"), ("lt-workers", "Name")])
+def test_a_templates_name_may_begin_like_an_id(stubber: Any, template: str, key: str) -> None:
+    requests = []
+    stubber.client.meta.events.register("before-parameter-build.*.*", lambda params, **_: requests.append(params))
+    stubber.add_response("run_instances", {"Instances": [{"InstanceId": "i-a"}]})
+    provider(ec2=EC2 | {"launch_template": template}).launch("a", "script")
+
+    assert requests[-1]["LaunchTemplate"][f"LaunchTemplate{key}"] == template
+
+
 def page(instance_id: str, **marks: str) -> dict[str, Any]:
     tags = [{"Key": f"mesos-actor:{name}", "Value": value} for name, value in marks.items()]
     return {"Reservations": [{"Instances": [{"InstanceId": instance_id, "Tags": tags}]}]}

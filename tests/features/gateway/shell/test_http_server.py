@@ -24,14 +24,14 @@ from tests.patience import PATIENCE_S
 
 
 def test_a_request_is_handed_over_whole_and_answered() -> None:
-    said, answer = talk(*(bytes([byte]) for byte in post("/a%20b?x=1", b"hello", "X-Name: one")))
+    said, answer = talk(*(bytes([byte]) for byte in post("/a%20b?x=1", b"hello", "X-Name: one\r\nx-name: two")))
 
     (request,) = said
     assert isinstance(request, HttpRequest)
     assert request.method == "POST"
     assert request.path == "/a b"
     assert request.query == "x=1"
-    assert request.headers["x-name"] == "one"
+    assert request.headers["x-name"] == "one, two"
     assert request.body == b"hello"
     assert request.principal == ME
     assert answer.startswith(b"HTTP/1.1 202 Accepted\r\n")

@@ -26,6 +26,8 @@ class KnownMasters(Sequence[Address]):
         on_learned: Callable[[Sequence[Address], Sequence[Address]], None] = lambda _present, _former: None,
     ) -> None:
         self._all = self._given = tuple(given)
+        self.present = self._given
+        """The masters of the cluster's latest report, and the given ones until there is a report."""
         self._on_learned = on_learned
         self.leader = Address("")
         """The master that last answered as the leader; it need not be listed."""
@@ -45,6 +47,7 @@ class KnownMasters(Sequence[Address]):
         raises.
         """
         self.extend(present, former)
+        self.present = tuple(present)
         others = (master for master in self._all if master not in present and master not in former)
         self._on_learned((*present, *others)[:MAX_ADDRESSES], former)
 

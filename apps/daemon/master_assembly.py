@@ -302,6 +302,7 @@ class MasterAssembly:
             attributes=config.attributes,
             trust=config.http_trust,
             tls=config.http_tls,
+            has_page_url=bool(config.page_url),
             log_style=config.log_style(),
             log_level=config.log_level,
         )

@@ -22,9 +22,11 @@ from mesos_actor.features.gateway.shell.tls import ACCEPT_BATCH, Tls, turn_away
 from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
 from mesos_actor.features.mesos_api.shell.libprocess_port import LibprocessPort
 from mesos_actor.features.mesos_api.shell.sasl import SaslServer
+from mesos_actor.features.page.failover import origin_of
 from mesos_actor.features.page.shell.files import page_files
 from mesos_actor.features.page.shell.reports import ReportPort
 from mesos_actor.protocol.errors import MesosActorError
+from mesos_actor.protocol.ids import node_of
 from mesos_actor.protocol.known_masters import KnownMasters
 from mesos_actor.runtime.config_values import host_and_port, master_addresses
 from mesos_actor.runtime.logs import Log, make_log
@@ -61,10 +63,18 @@ class Gateway:
                 hostname=config.hostname,
                 attributes=config.attributes,
                 page_files=page_files(),
+                page_origins=self._page_origins,
             )
         )
         credentials = Credentials(authorized, config.trust, hostnames, self._actor.feed.mirror.http_secrets)
         self._server = SaslServer(credentials, FairQueue())
+        self._server.cors_headers = self._actor.failover.headers_for
+
+    def _page_origins(self) -> list[str]:
+        if self._config.has_page_url:
+            return []
+        scheme = "https" if self._tls else "http"
+        return [origin_of(scheme, node_of(master).removeprefix("tcp://")) for master in self._masters.present]
 
     def _report_tls(self, error: MesosActorError) -> None:
         self._log.event("warning", "certificate_unusable", {"text": f"{error}; the previous one stays in use"})

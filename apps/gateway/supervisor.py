@@ -41,6 +41,8 @@ class GatewayConfig(msgspec.Struct, frozen=True, kw_only=True):
     log_level: str
     attributes: Attributes = Attributes()
     tls: str = "off"
+    has_page_url: bool = False
+    """Whether browsers reach the web page at one address for all masters, such as a proxy's."""
 
 
 class GatewaySupervisor:

@@ -23,9 +23,10 @@ from mesos_actor.features.mesos_api.master.operator_api import OperatorApi
 from mesos_actor.features.mesos_api.scheduler.admission import Admission
 from mesos_actor.features.mesos_api.scheduler.native_drivers import NativeDrivers
 from mesos_actor.features.mesos_api.scheduler.scheduler_api import SchedulerApi
+from mesos_actor.features.page.failover import PREFLIGHT, Failover, Origins
 from mesos_actor.features.page.polls import Polls
 from mesos_actor.features.page.server import Page
-from mesos_actor.features.page.sign_in import SESSION_PREFIX, SignInRoute
+from mesos_actor.features.page.sign_in import Sessions, session_in
 from mesos_actor.protocol.ids import Address, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import ActorFailed, FrameworkOver, HttpGone, HttpRequest
@@ -49,6 +50,8 @@ class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
     """The host's attributes, which give the master's fault domain."""
     page_files: dict[str, bytes] = {}
     """The files of the web page by path. Without them no page is served."""
+    page_origins: Origins = tuple
+    """Where an open page can go on if its master fails."""
 
 
 class MasterGateway(FeedActor):
@@ -65,12 +68,13 @@ class MasterGateway(FeedActor):
         self.scheduler_api = SchedulerApi(settings.masters, self.facts.master, self.admission)
         self.drivers = NativeDrivers(settings.masters, self.facts.master, self.admission)
         operator_api = OperatorApi(self.facts, self.change_requests, self.streams)
-        self.page = Page(self.feed, self.change_requests, settings.page_files)
+        self.page = Page(self.feed, self.change_requests, settings.page_files, settings.page_origins)
+        self.failover = Failover(settings.page_origins)
+        sessions = Sessions(self.feed.mirror, self.change_requests)
         self.routes = {
             **self.page.routes,
-            "/page/session": routes.Route(
-                SignInRoute(self.feed.mirror, self.change_requests).on_request, "", reads_cluster=False
-            ),
+            "/page/session": routes.Route(sessions.on_sign_in, "", reads_cluster=False),
+            "/page/sign-out": routes.Route(sessions.on_sign_out, reads_cluster=False),
             "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER, reads_cluster=False),
             **self.drivers.routes,
             "/api/v1": routes.Route(operator_api.on_request, routes.READWRITE),
@@ -97,13 +101,18 @@ class MasterGateway(FeedActor):
     @handles(HttpRequest, sender=Sender.PORT)
     def on_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
         self.facts.process.verbosity.note(ctx, request)
+        if self.failover.is_preflight(request):
+            answer(ctx, request, 200, "", PREFLIGHT)
+            return
+
+        request = self.failover.adopt(request)
         route = routes.find(self.routes, request.path, "/master")
         is_unknown = "authorization" in request.headers and not request.principal
         if route is None or not route.realm or not is_unknown:
             self.feed.admit(ctx, request, route)
         elif self.feed.mirror.http_secrets() is None:
             answer(ctx, request, 503, "No leading master has answered yet, so the secret cannot be checked")
-        elif request.headers["authorization"].startswith(f"Bearer {SESSION_PREFIX}"):
+        elif session_in(request.headers):
             # Not the challenge `Basic`, for which a browser would ask for a password.
             answer(ctx, request, 401, headers=(("WWW-Authenticate", "Bearer"),))
         else:

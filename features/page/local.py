@@ -17,6 +17,12 @@ from mesos_actor.protocol.messages.http import HttpGone, HttpRequest
 from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, Refused
 from mesos_actor.protocol.senders import Sender
 
+NO_TOKEN = "Open the address that `mesos-actor page` printed; it has this session's token."
+KEY_REFUSED = (
+    "The masters refuse your key. If it has expired or was revoked, ask an operator for an invitation. "
+    "Masters that have restarted know it only once a majority runs."
+)
+
 
 class PageServer(FeedActor):
     """The actor that serves the web page for `mesos-actor page`. Spawn it as `gateway`, in a process with the ports
@@ -30,7 +36,19 @@ class PageServer(FeedActor):
         self.page = Page(self.feed, None if read_only else self.change_requests, files)
         self.refusal = ""
         """Why the leader last refused to be watched."""
+        self._key_refused_at = -1
+        """The value of `Feed.contacts` when a master last refused the process's key."""
         self.compose(self.change_requests, self.page, self.page.polls, self.page.reads)
+
+    def note_refused_key(self) -> None:
+        """Note that a master has refused the process's key in a handshake."""
+        if not self.feed.leader:
+            self._key_refused_at = self.feed.contacts
+
+    @property
+    def is_key_refused(self) -> bool:
+        """Whether a master has refused the key since a leader last answered."""
+        return self._key_refused_at == self.feed.contacts
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         if not self.page.handle_answer(ctx, sender, message):
@@ -45,7 +63,7 @@ class PageServer(FeedActor):
         route = routes.find(self.page.routes, request.path, "/master")
         if route is not None and route.realm and not request.principal:
             # Not 401, for which a browser would ask for a password.
-            answer(ctx, request, 403, "Open the address that `mesos-actor page` printed; it has this session's token.")
+            answer(ctx, request, 403, KEY_REFUSED if self.is_key_refused else NO_TOKEN)
         else:
             self.feed.admit(ctx, request, route)
 

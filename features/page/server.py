@@ -1,7 +1,8 @@
 """The web page's HTTP routes and streams. Each open page has one stream of server-sent events.
 
     GET /page/FILE                              the page's own files
-    GET /page/stream?view=NAME&…&hosts=CURSOR   `hosts`, `summary`, `rights`, `clock`, `output`, and the view's parts
+    GET /page/stream?view=NAME&…&hosts=CURSOR   `hosts`, `summary`, `rights`, `origins`, `clock`, `output`,
+                                                and the view's parts
     GET /page/view?view=NAME&…                  the view's parts once, as one JSON object
     GET /page/read?what=NAME&…                  see `reads`
     POST /page/action                           see `actions`
@@ -12,7 +13,7 @@ A part is sent when it has changed. Equal views are built and encoded once for a
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -24,8 +25,10 @@ from mesos_actor.features.gateway import routes
 from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_method
 from mesos_actor.features.gateway.change_requests import ChangeRequests
 from mesos_actor.features.gateway.mirroring.feed import Feed
+from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredState
 from mesos_actor.features.page.actions import Actions
 from mesos_actor.features.page.budget import ROWS_PER_REQUEST, ROWS_PER_TILE, Budget
+from mesos_actor.features.page.failover import Origins
 from mesos_actor.features.page.lookups import ASKING, Finder, Lookups
 from mesos_actor.features.page.polls import PREFIX, Polls
 from mesos_actor.features.page.reads import Reads
@@ -36,7 +39,7 @@ from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import FileData, ReadFile
-from mesos_actor.protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.http import Headers, HttpChunks, HttpRequest, HttpResponse
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
@@ -56,16 +59,23 @@ VIEW_ROWS_PER_S = 25_000
 """The rows that one view may scan in a second. A view that scans more is rebuilt less often than once a second."""
 MEDIA_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 """The media type of the page's files, by extension."""
-HEADERS = (
-    ("Cache-Control", "no-store"),
-    (
-        "Content-Security-Policy",
-        "default-src 'self'; style-src 'self' 'unsafe-inline'; base-uri 'none'; frame-ancestors 'none'",
-    ),
-    ("Referrer-Policy", "no-referrer"),
-    ("X-Content-Type-Options", "nosniff"),
-)
-"""The caching and security headers of the page's responses."""
+MAX_RECOVERY_US = 60 * SECOND_US
+"""How long after an election the chart waits for agents to report their tasks to the new leader."""
+_POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; base-uri 'none'; frame-ancestors 'none'"
+
+
+def _headers(origins: Sequence[str] = ()) -> Headers:
+    """Return the caching and security headers of a response. A page that has them may also ask `origins`."""
+    return (
+        ("Cache-Control", "no-store"),
+        ("Content-Security-Policy", " ".join((f"{_POLICY}; connect-src 'self'", *origins))),
+        ("Referrer-Policy", "no-referrer"),
+        ("X-Content-Type-Options", "nosniff"),
+    )
+
+
+HEADERS = _headers()
+"""The headers of the page's data."""
 _STREAM = (("Content-Type", "text/event-stream"), ("X-Accel-Buffering", "no"), *HEADERS)
 
 ViewKey = tuple[str, tuple[tuple[str, str], ...]]
@@ -117,15 +127,18 @@ class _Built(msgspec.Struct):
 class Page:
     """The server of the web page, which serves `files` (path -> content) and the streams of updates. The actor calls
     `start`, `handle_answer`, `gone` and `refused`, and composes this part, `polls` and `reads`. Only the cluster's data
-    needs credentials. Without `change_requests`, the page is read-only.
+    needs credentials. Without `change_requests`, the page is read-only. For `origins`, see `failover`.
     """
 
-    def __init__(self, feed: Feed, change_requests: ChangeRequests | None, files: Mapping[str, bytes]) -> None:
+    def __init__(
+        self, feed: Feed, change_requests: ChangeRequests | None, files: Mapping[str, bytes], origins: Origins = tuple
+    ) -> None:
         self._actions = Actions(feed.mirror, change_requests)
         self.polls = Polls(feed, self._wake)
         self.streams: dict[int, _Stream] = {}
         self._feed = feed
         self._files = files
+        self._origins = origins
         self._tiles = Tiles()
         self._usage = Usage()
         self._built: dict[ViewKey, _Built] = {}
@@ -166,7 +179,7 @@ class Page:
             answer(ctx, request, 404)
         else:
             kind = MEDIA_TYPES.get(name.rpartition(".")[2], "text/plain")
-            headers = (("Content-Type", f"{kind}; charset=utf-8"), *HEADERS)
+            headers = (("Content-Type", f"{kind}; charset=utf-8"), *_headers(self._origins()))
             ctx.send(HTTP, HttpResponse(request.exchange, 200, headers, self._files[name]))
 
     def _on_stream(self, ctx: Context, request: HttpRequest) -> None:
@@ -234,11 +247,13 @@ class Page:
     @timer("page-sample")
     def sample(self, ctx: Context, _rest: str) -> None:
         """Record the use by role, also while no page is open."""
-        if self._feed.mirror.whole and self._feed.leader:
-            self._tiles.refresh(self._feed.mirror.state, ctx.now_us)
+        mirror = self._feed.mirror
+        if mirror.whole and self._feed.leader:
+            self._tiles.refresh(mirror.state, ctx.now_us)
             self._led_us = ctx.now_us
-            self._usage.sample(ctx.now_us, self._feed.mirror.state, self._tiles)
-        ctx.set_timer("page-sample", SAMPLE_US if self._feed.mirror.whole else SECOND_US)
+            if not _is_recovering(mirror.state, ctx.now_us):
+                self._usage.sample(ctx.now_us, mirror.state, self._tiles)
+        ctx.set_timer("page-sample", SAMPLE_US if self._usage.measured_since_us else SECOND_US)
 
     @timer("page")
     def tick(self, ctx: Context, _rest: str) -> None:
@@ -340,8 +355,10 @@ class Page:
             if (visibility.key, stream.cursor) in hosts:
                 chunks.append(hosts[visibility.key, stream.cursor])
                 stream.cursor = cursor
-        rights = {"rights": _Part("rights", self._actions.rights(stream.principal))}
-        for parts in (rights, *(self._built[key].parts for key in self._keys(stream))):
+        own = {"rights": _Part("rights", self._actions.rights(stream.principal))}
+        if "origins" not in stream.sent:
+            own["origins"] = _Part("origins", self._origins())
+        for parts in (own, *(self._built[key].parts for key in self._keys(stream))):
             for name, part in parts.items():
                 if stream.sent.get(name) != part.digest:
                     stream.sent[name] = part.digest
@@ -352,6 +369,12 @@ class Page:
             if notice := stream.output.ask(ctx, visibility, view.followed, self._feed.leader):
                 chunks.append(event("output", msgspec.json.encode(notice)))
         return chunks
+
+
+def _is_recovering(state: MirroredState, now_us: int) -> bool:
+    """Whether a new leader has yet to hear from some agents. It knows none of their tasks, which still run."""
+    is_new = state.master is not None and now_us - state.master.elected_us < MAX_RECOVERY_US
+    return is_new and any(agent.row.state == "recovering" for agent in state.agents.values())
 
 
 def _view(ctx: Context, scene: Scene, query: dict[str, str]) -> Parts:

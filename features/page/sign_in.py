@@ -1,4 +1,5 @@
-"""Sign-in to the web page: `POST /page/session` exchanges the link of `mesos-actor page --link` for a session.
+"""Sign-in to the web page: `POST /page/session` exchanges the link of `mesos-actor page --link` for a session, and
+`POST /page/sign-out` ends the session.
 
 The header `Page-Link` has the link's secret, and `Page-Session` a secret that the browser has made. The browser then
 sends the latter as a bearer token. There is no cookie, since a cookie would also go to the tasks on the host's other
@@ -8,6 +9,7 @@ ports, and with HTTP requests that other sites cause.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
@@ -26,8 +28,14 @@ SESSION = re.compile(f"{SESSION_PREFIX}[0-9a-f]{{64}}")
 """The pattern of a valid secret of a session."""
 
 
-class SignInRoute:
-    """The handler of sign-ins to the web page. It passes on only the links that the mirror knows, so that
+def session_in(headers: Mapping[str, str]) -> str:
+    """Return the secret of the session that a request claims to have; empty if it has other credentials, or none."""
+    scheme, _, secret = headers.get("authorization", "").partition(" ")
+    return secret if scheme == "Bearer" and secret.startswith(SESSION_PREFIX) else ""
+
+
+class Sessions:
+    """The handler of sign-ins and sign-outs. It passes on only the links that the mirror knows, so that
     unauthenticated clients cause the leader no work.
     """
 
@@ -35,7 +43,7 @@ class SignInRoute:
         self._mirror = mirror
         self._change_requests = change_requests
 
-    def on_request(self, ctx: Context, request: HttpRequest) -> None:
+    def on_sign_in(self, ctx: Context, request: HttpRequest) -> None:
         """Send the change request; `ChangeRequests` responds with the leader's answer. Raises CallError."""
         check_method(request, "POST")
         session = request.headers.get("page-session", "")
@@ -51,6 +59,15 @@ class SignInRoute:
 
         sign_in = SignIn(OperationId(""), secret_digest(session), digest)
         self._change_requests.submit(ctx, replace(request, principal=link.user), [sign_in], status_of=_status_of)
+
+    def on_sign_out(self, ctx: Context, request: HttpRequest) -> None:
+        """Have the leader end the request's own session. Raises CallError."""
+        check_method(request, "POST")
+        session = session_in(request.headers)
+        if not session:
+            raise CallError(400, "Authorization: only a session can be signed out")
+        sign_out = SignIn(OperationId(""), "", signs_out=secret_digest(session))
+        self._change_requests.submit(ctx, request, [sign_out])
 
 
 def _status_of(reason: str) -> int:

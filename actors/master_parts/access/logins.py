@@ -45,7 +45,7 @@ from mesos_actor.protocol.messages.registry import (
     SecretFilesRecord,
 )
 from mesos_actor.protocol.messages.scheduler import OperationResult
-from mesos_actor.protocol.ownership import TRUSTED
+from mesos_actor.protocol.ownership import LOCAL, TRUSTED
 from mesos_actor.protocol.senders import Sender
 
 RETRY_US = 10 * SECOND_US
@@ -120,7 +120,9 @@ class Logins(TermPart):
 
     @handles(SignIn, sender=Sender.OWNER)
     def on_sign_in(self, ctx: Context, sender: Address, message: SignIn) -> None:
-        if not is_http_user(ctx.principal) or ctx.principal not in self.table.key_holders():
+        if message.signs_out:
+            self._sign_out(ctx, sender, message)
+        elif not is_http_user(ctx.principal) or ctx.principal not in self.table.key_holders():
             self.replies.refuse(ctx, sender, message, "unauthorized", "Only a user with a valid key can sign in")
         elif message.link:
             self._add(ctx, sender, message, HttpSecret(message.digest, ctx.principal, "session"), SESSION_VALID_MS)
@@ -178,6 +180,17 @@ class Logins(TermPart):
 
     # -- expiry
 
+    def _sign_out(self, ctx: Context, sender: Address, message: SignIn) -> None:
+        record = self.table.secrets.get(key_id(message.signs_out))
+        if record is None:
+            ctx.send(sender, OperationResult(message.operation_id, ok=True))
+        elif record.secret != HttpSecret(message.signs_out, ctx.principal, "session"):
+            self.replies.refuse(ctx, sender, message, "unauthorized", "You can sign out only a session of your own")
+        else:
+            # The registry lets no member expire anything, so the leader proposes this in its own name.
+            request = PendingRequest(sender, LOCAL, message)
+            self.registry.propose(ctx, (ctx.principal, message), ExpireKeys((record.key_id,)), request)
+
     def _ends_us(self) -> dict[str, int]:
         """Return when each key and secret that has an end is due, by its id."""
         keys = self.table.keys.values()
@@ -202,12 +215,13 @@ class Logins(TermPart):
             self.publish(ctx)
 
     @after_commit(ExpireKeys)
-    def expired(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
+    def expired(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         for record in committed.records:
             if isinstance(record, KeyRecord):
                 self.table.put(record)
                 ctx.log("key_expired", key=record.key_id, user=record.user)
         self.publish(ctx)
+        self.registry.answer_done(ctx, operation)
 
 
 def _secret_error(secret: HttpSecret) -> str | None:

@@ -12,6 +12,7 @@ from ssl import SSLContext
 from typing import Any
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from mesos_actor.features.gateway.shell.cpu_time import exclude_collections
 from mesos_actor.features.gateway.shell.driver_marks import save_first_packets
@@ -24,7 +25,7 @@ from mesos_actor.features.gateway.shell.tls import Handshakes
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, Principal, local
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.http import Headers, HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
 from mesos_actor.protocol.ownership import EXECUTOR_PRINCIPAL
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.senders import Sender, may_send
@@ -57,6 +58,8 @@ class HttpServer:
         """Where each complete request waits for its turn."""
         self.streams_requests = queue is None
         """Whether a body of records is passed on as it arrives. Such a request bypasses the queue."""
+        self.cors_headers: Callable[[str, str, Mapping[str, str]], Headers] = lambda _method, _path, _headers: ()
+        """Returns the CORS headers of a response, for the request's method, path and headers."""
         self._place = (host, port)
         self._authenticate = authenticate
         self._exchange_ids = itertools.count(1)
@@ -131,6 +134,8 @@ class HttpServer:
         elif isinstance(message, HttpResponse) and (exchange := self._exchanges.get(message.exchange)):
             if not message.more:
                 del self._exchanges[message.exchange]
+            if cors_headers := self.cors_headers(exchange.method, exchange.path, exchange.headers):
+                message = replace(message, headers=(*message.headers, *cors_headers))
             exchange.respond(message)
         elif isinstance(message, HttpChunks) and (exchange := self._exchanges.get(message.exchange)):
             if message.last:

@@ -51,18 +51,27 @@ async def serve(
     token = secrets.token_urlsafe(TOKEN_BYTES)
 
     def authenticate(headers: Mapping[str, str], _connection: object) -> Principal:
+        if actor.is_key_refused:  # this also ends the open streams
+            return Principal("")
         given = headers.get("authorization", "").encode(errors="replace")
         return LOCAL if hmac.compare_digest(given, f"Bearer {token}".encode()) else Principal("")
 
     masters = KnownMasters.of(masters)
 
+    log = Log(level="warning")
+
+    def report(event: str, fields: Mapping[str, object]) -> None:
+        log.event("warning", event, fields, actor="transport")
+        if event == "refused.by-peer":
+            actor.note_refused_key()
+
     def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
-        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters)
+        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters, report=report)
 
     chosen = {"chosen_cluster.js": f"export const VARIABLES = {json.dumps(variables_text())};\n".encode()}
     actor = PageServer(masters, page_files() | chosen, read_only)
     server = HttpServer(LOOPBACK, port, authenticate)
-    runtime = Runtime(transport=transport, log=Log(level="warning"), supervisor=Supervisor(intensity=0))
+    runtime = Runtime(transport=transport, log=log, supervisor=Supervisor(intensity=0))
     runtime.add_port(master_list.MAILBOX, master_list.ListFollower(masters))
     runtime.add_port("http", server)
     runtime.add_port("reports", ReportPort(masters, keys, actor.feed.mirror))

@@ -107,6 +107,8 @@ async def invite_guest(operator: Terminal, step: workload.InviteGuest) -> None:
     browser = Terminal(operator.sim, guest)
     session = await browser.ask(SignIn(browser.new_id(), digest_of("session"), link=digest_of("link")))
     expect(not is_done(session), f"{guest} has signed in with a link that was never made")
+    ended = await operator.ask(SignIn(operator.new_id(), "", signs_out=digest_of("http")))
+    expect(step.valid_ms or not is_done(ended), f"a sign-out has ended the HTTP secret of {guest}")
 
     if not step.valid_ms:
         expect(await operator.query("keys", {"name": guest}), f"{guest} has joined, and is not listed")

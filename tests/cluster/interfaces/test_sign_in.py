@@ -39,13 +39,14 @@ def status_at(server: str, secret: str) -> int:
         return connection.getresponse().status
 
 
-def start_nginx(cluster: Cluster, port: int) -> None:
+def start_nginx(cluster: Cluster, port: int, scheme: str, masters: list[str]) -> None:
     top = cluster.directory
     request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout cluster.key -out cluster.crt"
     subprocess.run(request.split(), cwd=top, check=True, capture_output=True)
 
     server = example("work/page.md", "nginx").replace("443", f"127.0.0.1:{port}")
-    server = server.replace("https://10.0.0.1:5050", f"http://{cluster.masters}").replace("/etc/nginx", str(top))
+    server = server.replace("https://", f"{scheme}://").replace("/etc/nginx", str(top))
+    server = re.sub(r"(server [\d.]+:5050;\s*)+", "".join(f"server {master};" for master in masters), server)
     paths = "".join(f"{kind}_temp_path {top}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     main = f"daemon off; master_process off; pid {top}/nginx.pid; events {{}}"
     file = cluster.write_file("nginx.conf", f"{main} http {{ access_log {top}/access.log; {paths} {server} }}")
@@ -58,7 +59,7 @@ def test_a_link_signs_one_browser_in_behind_nginx_until_the_revocation(bare: Clu
     (port,) = free_ports(1)
     url = f"https://localhost:{port}"
     bare.start_master(env={"MESOS_ACTOR_HTTP": "on", "MESOS_ACTOR_PAGE_URL": url})
-    start_nginx(bare, port)
+    start_nginx(bare, port, "http", [bare.masters])
     as_alice = ("--key-dir", str(tmp_path / "alice"))
     bare.ok("join", bare.ok("invite", "user", "alice").split()[-1], *as_alice)
     bare.ok("service", "apply", bare.write_file("web.toml", 'name = "web"\ninstances = 0\nshell = "true"'), *as_alice)

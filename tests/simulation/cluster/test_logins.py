@@ -98,6 +98,27 @@ def test_a_stolen_key_takes_the_sessions_with_it(sim: SimCluster) -> None:
     assert listed(sim) == ["user joined"]
 
 
+def test_a_sign_out_ends_one_session_of_its_sender_for_good(sim: SimCluster) -> None:
+    def sign_out(user: str, secret: str) -> Any:
+        return ask(sim, user, SignIn(new_id(sim), "", signs_out=secret_digest(secret)))
+
+    join(sim, ANN)
+    set_secret(sim, "secret")
+    for browser in ("home", "library"):
+        sign_in(sim, ANN, f"link of {browser}")
+        sign_in(sim, ANN, browser, f"link of {browser}")
+
+    assert sign_out("eve", "library").reason == "unauthorized"
+    assert sign_out(ANN, "secret").reason == "unauthorized"
+    assert sign_out(ANN, "library").ok
+    change_leader(sim)
+    sign_in(sim, ANN, "library", "link of library")
+    assert sign_out(ANN, "library").ok
+
+    left = {secret.digest for secret in sim.leader.cluster.keys.http_secrets}
+    assert left == {secret_digest("secret"), secret_digest("home")}
+
+
 def misuse_a_link(sim: SimCluster) -> None:
     join(sim, ANN)
     join(sim, "eve")

@@ -11,7 +11,7 @@ import { queue } from "./queue.js";
 import { forget } from "./reads.js";
 import { finder } from "./search.js";
 import { placeOf, problems } from "./sections.js";
-import { follow } from "./stream.js";
+import { follow, hasToken, linkRefusal, otherMasters, signOut } from "./stream.js";
 import { task, tasks } from "./tasks.js";
 import * as work from "./work.js";
 
@@ -63,6 +63,10 @@ const ui = {
     ui.following = true;
     draw(true);
   },
+  toStart() {
+    ui.following = false;
+    $(".log pre")?.scrollTo(0, 0);
+  },
   logScroll({ target }) {
     ui.following = target.scrollHeight - target.scrollTop - target.clientHeight < 30;
     draw(true);
@@ -95,7 +99,7 @@ function open() {
   stop = follow(
     () => ({ ...JSON.parse(query), hosts: model.cursor }),
     (name, data) => {
-      const isFirst = (name in model && !model[name]) || (name === "summary" && !model.summary.problems);
+      const isFirst = (name in model && !model[name]) || (name === "summary" && !model.summary.problems) || name === "denied";
       take(name, data);
       draw(isFirst);
     },
@@ -165,24 +169,50 @@ function tab([path, [title]]) {
   return html`<a href="#/${path}" aria-current=${ui.path[0] === path ? "page" : nothing}>${title}${wrong.length ? badge : nothing}</a>`;
 }
 
+/** The same view at the other masters, for a page that cannot go on there by itself. */
+function elsewhere() {
+  const link = (origin) => html` <a class="inline" href=${origin + location.pathname + location.hash}>${new URL(origin).host}</a>`;
+  return otherMasters().length ? html` The other masters serve this page too:${otherMasters().map(link)}` : nothing;
+}
+
 /** Why the data is not current, or nothing. */
 function outage() {
   const asOf = model.summary && model.heardAt ? ` The data is from ${clock(model.heardAt)}.` : "";
   if (model.refusal) return model.refusal + asOf;
-  if (!model.connected) return model.output ? `The page's server does not answer; trying again.${asOf}` : "";
+  if (!model.connected) return model.output ? html`The page's server does not answer; trying again.${asOf}${elsewhere()}` : "";
   return model.hasLeader ? "" : `No leading master answers. Running tasks continue, but nothing new starts.${asOf}`;
+}
+
+async function leave() {
+  const deny = (reason) => (take("denied", reason), draw(true));
+  stop?.();
+  deny("Signing out …");
+  deny(await signOut());
+}
+
+let unusedLink = "";
+linkRefusal.then((reason) => (unusedLink = hasToken() ? reason : ""));
+
+/** A link that has failed must not pass for the one that has signed this browser in. */
+function linkNotice() {
+  if (!unusedLink || !model.rights) return nothing;
+  return html`<p class="done">${sign("warning")} You are still signed in as <b>${model.rights.name}</b>, and not by this link. ${unusedLink}
+    <button @click=${() => ((unusedLink = ""), draw(true))}>dismiss</button></p>`;
 }
 
 /** Whose key this is, and which cluster's leader answers. */
 function identity() {
   const name = model.rights?.name;
   if (!name) return nothing;
-  return html`<span class="who" title="You, and the leading master"><b>${name === "cluster" ? "the cluster's key" : name}</b>${model.summary?.leader}</span>`;
+  return html`<span class="who" title="You, and the leading master"><b>${name === "cluster" ? "the cluster's key" : name}</b>${model.hasLeader ? model.summary?.leader : nothing}</span>
+    ${hasToken() ? html`<button class="leave" @click=${leave}>Sign out</button>` : nothing}`;
 }
 
 function shell() {
   const isReady = model.summary && (model.view || (template === cluster.overview && !isSmall()));
-  const [warning, failure] = [outage(), model.view?.failure];
+  const warning = outage();
+  // Of all old data, the masters' states mislead most: the one that has stopped answering may have been the leader.
+  const failure = template === cluster.masters && model.view && !model.connected ? "Their states are not known now." : model.view?.failure;
   return html`<header class="top">
       <a class="home" href="#/" title="cluster ${model.summary?.cluster_id ?? ""}">mesos-actor</a>
       <nav aria-label="Pages">${Object.entries(PAGES).map(tab)}</nav>
@@ -190,7 +220,7 @@ function shell() {
       <span class="live ${warning ? "off" : ""}">${sign(warning ? "away" : "running")}${warning ? "stale" : "live"}</span>
       <button class="keys" @click=${() => $("#help").showModal()} aria-label="Keys and help">?</button>
     </header>
-    <div role="status">${warning ? html`<p class="outage">${sign("critical")} ${warning}</p>` : nothing}</div>${confirmation(ui)}
+    <div role="status">${warning ? html`<p class="outage">${sign("critical")} ${warning}</p>` : nothing}${linkNotice()}</div>${confirmation(ui)}
     ${isReady && !failure ? template(ui) : page("", PAGES[ui.path[0]][0], failure ?? (warning ? "" : "loading …"))}${help}`;
 }
 

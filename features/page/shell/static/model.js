@@ -113,8 +113,9 @@ function takeOutput({ notice, file, text, skipped_bytes, end }) {
 
 /** Apply one event of the stream. */
 export function take(name, data) {
-  if (name === "open") Object.assign(model, { connected: true, refusal: "", output: newOutput() });
-  else if (name === "closed") Object.assign(model, { connected: false, refusal: data });
+  if (name === "open") Object.assign(model, { connected: true, hasLeader: true, refusal: "", output: newOutput() });
+  else if (name === "closed") Object.assign(model, { connected: false, hasLeader: false, refusal: data });
+  else if (name === "denied") Object.assign(model, { connected: false, refusal: data, summary: null, view: null, rights: null });
   else if (name === "hosts") takeHosts(data);
   else if (name === "output") takeOutput(data);
   else if (name === "clock") {

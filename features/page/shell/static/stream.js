@@ -1,8 +1,10 @@
-// The connection to the server: one stream of server-sent events, which is reopened for each view.
+// The connection to the server: the session, and one stream of server-sent events, which is reopened for each view.
 // It is read with fetch, because EventSource can neither send a token nor tell why a request was refused.
 
 const RETRY_MS = 1000;
 const SILENCE_MS = 10000; // the server sends its clock every second
+
+// -- the session
 
 // `mesos-actor page` prints an address with a token. Storage is per port, and keeps the token out of shared links.
 const given = new URLSearchParams(location.search).get("token");
@@ -13,8 +15,17 @@ if (given) {
 
 const SIGN_IN = "You are not signed in, or your session has ended. For a link, run: mesos-actor page --link";
 const LINK = "#link="; // browsers do not send this part of an address, so it is in no proxy's log
+const SESSION = "session~";
 const SETTLE_MS = 10000; // a busy gateway may hear of a new session only after the leader has confirmed it
 let signedInAt = -Infinity;
+/** Why this page sends no more requests. Without a session, each would open the browser's dialog for a password. */
+let signedOut = "";
+
+export const hasToken = () => Boolean(localStorage.getItem("token"));
+const hasSession = () => localStorage.getItem("token")?.startsWith(SESSION);
+
+/** The words of the page's own server for a failure; "" for those of a proxy, which are a page of HTML. */
+const reasonOf = async (response) => (response.headers.get("Content-Type")?.startsWith("text/plain") ? response.text() : "");
 
 /** Exchange the link in the address for a session. Resolves to the reason if that fails, and otherwise to "". */
 async function signIn() {
@@ -22,50 +33,88 @@ async function signIn() {
   const link = location.hash.slice(LINK.length);
   history.replaceState(null, "", location.pathname);
   const digits = Array.from(crypto.getRandomValues(new Uint8Array(32)), (byte) => byte.toString(16).padStart(2, "0"));
-  const session = `session~${digits.join("")}`;
-  try {
-    const response = await fetch("session", { method: "POST", headers: { "Page-Link": link, "Page-Session": session } });
-    if (!response.ok) return (await response.text()) || SIGN_IN;
-  } catch {
-    return "The page's server has not answered; open the link again.";
+  const session = `${SESSION}${digits.join("")}`;
+  const response = await fetch("session", { method: "POST", headers: { "Page-Link": link, "Page-Session": session } }).catch(() => null);
+  if (response?.ok) {
+    localStorage.setItem("token", session);
+    signedInAt = performance.now();
+    return "";
   }
-  localStorage.setItem("token", session);
-  signedInAt = performance.now();
-  return "";
+
+  const reason = (response && (await reasonOf(response))) || "The page's server has not answered; open the link again.";
+  if (!hasToken()) signedOut = reason;
+  return reason;
 }
-const linkRefusal = signIn();
+export const linkRefusal = signIn();
 // A link that is pasted into an open page loads nothing by itself.
 addEventListener("hashchange", (event) => {
   if (!location.hash.startsWith(LINK)) return;
   event.stopImmediatePropagation();
   location.reload();
 });
+// Another tab has signed out, or has found the session ended.
+addEventListener("storage", ({ key, newValue }) => {
+  if (key === "token" && !newValue) signedOut ||= SIGN_IN;
+});
 
-async function request(path, params, signal, body) {
-  await linkRefusal;
-  const token = localStorage.getItem("token");
-  // The base drops a name and password in the address, which fetch refuses.
-  const url = new URL(`${path}?${new URLSearchParams(params)}`, location.origin + location.pathname);
-  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
-  return fetch(url, { signal, headers, body, method: body ? "POST" : "GET" });
+/** Forget the token, and have the masters end the session. Resolves to what to tell the user. */
+export async function signOut() {
+  const ending = hasSession() && send("sign-out", {}, null, "{}").catch(() => null);
+  localStorage.removeItem("token");
+  if (!ending) return (signedOut = "You are signed out. To sign in again, open the address that `mesos-actor page` printed.");
+
+  signedOut = "Signing out …";
+  const isEnded = [200, 401].includes((await ending)?.status);
+  const outcome = isEnded ? "You are signed out." : "This browser has forgotten your session, but no master has confirmed its end. It expires within 12 hours.";
+  return (signedOut = `${outcome} For a new link, run: mesos-actor page --link`);
 }
 
-/** Send an action. Resolves to "" if the leader has accepted it, and otherwise to the reason. */
+// -- the server, which is another master once the page's own has failed: see features/page/failover.py
+
+let server = location.origin;
+let origins = [];
+let leaving = new AbortController();
+
+/** Whether a session lets this page ask other masters. A browser keeps a password for one master only. */
+const canMove = () => hasSession() && origins.length > 1 && origins.includes(location.origin);
+export const otherMasters = () => origins.filter((origin) => origin !== location.origin);
+
+function moveOn() {
+  server = origins[(origins.indexOf(server) + 1) % origins.length];
+  leaving.abort(); // a host that is down leaves requests unanswered for minutes
+  leaving = new AbortController();
+}
+
+function send(path, params, signal, body) {
+  const token = localStorage.getItem("token");
+  // The base drops a name and password in the address, which fetch refuses.
+  const url = new URL(`${path}?${new URLSearchParams(params)}`, server + location.pathname);
+  const headers = { ...(token && { Authorization: `Bearer ${token}` }), ...(body && { "Content-Type": "application/json" }) };
+  return fetch(url, { signal: AbortSignal.any([leaving.signal, signal].filter(Boolean)), headers, body, method: body ? "POST" : "GET" });
+}
+
+async function request(...what) {
+  await linkRefusal;
+  if (signedOut) throw new Error(signedOut);
+  return send(...what);
+}
+
+/** Send an action, once. Resolves to "" if the leader has accepted it, and otherwise to the reason. */
 export async function act(action) {
-  try {
-    const response = await request("action", {}, null, JSON.stringify(action));
-    return response.ok ? "" : (await response.text()) || `The server answered with status ${response.status}`;
-  } catch {
-    return "The page's server has not answered; whether the request was carried out is not known";
-  }
+  if (signedOut) return signedOut;
+  const response = await request("action", {}, null, JSON.stringify(action)).catch(() => null);
+  if (response?.ok) return "";
+  return (response && (await reasonOf(response))) || "The page's server has not answered; whether the request was carried out is not known";
 }
 
 /** The JSON of `view` or `read`. Rejects if the server does not answer with it. */
 export async function ask(path, params, signal) {
   const response = await request(path, params, signal);
-  if (!response.ok) throw new Error(await response.text());
+  if (!response.ok) throw new Error((await reasonOf(response)) || "The page's server has not answered.");
   return response.json();
 }
+
+// -- the stream
 
 async function* events(response, heard) {
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -85,46 +134,51 @@ async function* events(response, heard) {
 
 /**
  * Follow a view until the returned function is called, and reconnect after failures. `params()` gives the query.
- * `on` gets each event, and also ("open") and ("closed", the server's reason or "").
+ * `on` gets each event, and also ("open"), ("closed", the server's reason or "") and ("denied", the reason).
  */
 export function follow(params, on) {
   let stopped = false;
-  let isSignedOut = false; // asking again would open the dialog for a password every second
   let attempt, silence;
   const heard = () => {
     clearTimeout(silence);
     silence = setTimeout(() => attempt.abort(), SILENCE_MS);
   };
+  /** Resolves to the event that says how the stream has ended. */
   async function read() {
     attempt = new AbortController();
     const refusal = await linkRefusal;
-    isSignedOut = Boolean(refusal) && !localStorage.getItem("token");
-    if (isSignedOut) return refusal;
+    if (signedOut) return ["denied", signedOut];
     heard();
     const token = localStorage.getItem("token");
     const response = await request("stream", params(), attempt.signal);
     if (response.status === 401) {
-      isSignedOut = performance.now() - signedInAt > SETTLE_MS;
-      if (isSignedOut && localStorage.getItem("token") === token) localStorage.removeItem("token");
-      return isSignedOut ? refusal || SIGN_IN : "Signing in …";
+      if (performance.now() - signedInAt < SETTLE_MS) return ["closed", "Signing in …"];
+      if (localStorage.getItem("token") !== token) return ["closed", ""]; // another tab has signed in meanwhile
+      localStorage.removeItem("token");
+      return ["denied", (signedOut ||= refusal || SIGN_IN)];
     }
-    if (!response.ok) return (await response.text()) || `The server answered with status ${response.status}.`;
+    if (!response.ok) return [response.status === 403 ? "denied" : "closed", await reasonOf(response)];
     signedInAt = -Infinity;
     on("open");
-    for await (const [name, data] of events(response, heard)) if (!stopped) on(name, data);
-    return "";
+    for await (const [name, data] of events(response, heard)) {
+      if (stopped || signedOut) break;
+      if (name === "origins") origins = data;
+      else on(name, data);
+    }
+    return signedOut ? ["denied", signedOut] : ["closed", ""];
   }
   (async () => {
     while (!stopped) {
-      const reason = await read().catch((error) => {
+      const [name, reason] = await read().catch((error) => {
         // A broken connection is a TypeError too, and the page shows it.
         if (!(error instanceof TypeError) && error.name !== "AbortError") reportError(error);
-        return "";
+        return ["closed", ""];
       });
       attempt.abort();
       if (stopped) return;
-      on("closed", reason);
-      if (isSignedOut) return;
+      on(name, reason);
+      if (name === "denied" && signedOut) return;
+      if (canMove()) moveOn();
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     }
   })();

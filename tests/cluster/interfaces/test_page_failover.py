@@ -1,0 +1,135 @@
+"""The web page outlasts its leader: straight from three masters with TLS, and behind the guide's nginx."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import ssl
+from collections.abc import Iterator
+from http.client import HTTPSConnection
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.runtime.local_processes import free_ports
+from tests.cluster.interfaces.tabs import chromium, go_to, new_tab, scale, typed
+from tests.cluster.interfaces.test_sign_in import start_nginx
+from tests.cluster.real_cluster import LIMIT_S
+from tests.cluster.real_masters import Masters
+from tests.features.gateway.shell.certificates import make_certificate
+
+SERVICE = 'name = "web"\ninstances = 1\nshell = "sleep 999"\ncpus = 1'
+
+
+@pytest.fixture
+def masters(tmp_path: Path, cluster_keys: Path) -> Iterator[Masters]:
+    """Three masters with a certificate, not started yet."""
+    keys = shutil.copytree(cluster_keys, tmp_path / "keys")
+    make_certificate(keys)
+    with contextlib.closing(Masters(tmp_path / "cluster", keys)) as made:
+        yield made
+
+
+def start(masters: Masters, **env: str) -> int:
+    """Start the masters, an agent and a service, and return the leader's number."""
+    for number in masters.numbers:
+        masters.spawn_one(number, "--initialize", "--http", "on", "--http-tls", "on", env=env)
+    leader = masters.until_leader()
+    masters.start_agent()
+    masters.ok("service", "apply", masters.write_file("web.toml", SERVICE))
+    masters.until_task("web.0.1", "RUNNING")
+    return leader
+
+
+def ask(masters: Masters, number: int, method: str, path: str, headers: dict[str, str]) -> tuple[int, str | None]:
+    """The status of a request, and the origin that may read its response."""
+    context = ssl.create_default_context(cafile=masters.key_dir / "tls.crt")
+    with contextlib.closing(HTTPSConnection(masters.names[number - 1], context=context, timeout=LIMIT_S)) as client:
+        client.request(method, path, headers=headers)
+        response = client.getresponse()
+        return response.status, response.getheader("Access-Control-Allow-Origin")
+
+
+def test_a_page_from_a_link_goes_on_at_another_master(masters: Masters) -> None:
+    leader = start(masters)
+    home = f"https://{masters.names[leader - 1]}"
+    others = [number for number in masters.numbers if number != leader]
+    link = masters.ok("page", "--link").strip()
+    password = masters.ok("init", "--http", "cluster").strip()
+    assert link.startswith(f"{home}/page/#link=")
+
+    with (
+        chromium() as browser,
+        new_tab(browser, ignore_https_errors=True) as tab,
+        new_tab(
+            browser, ignore_https_errors=True, http_credentials={"username": "cluster", "password": password}
+        ) as wall,
+    ):
+        tab.goto(link)
+        go_to(tab, "Masters")
+        wall.goto(f"{home}/page/#/masters")
+        for each in (tab, wall):
+            each.get_by_role("heading", name=f"{masters.names[leader - 1]} leads").wait_for()
+
+        # Only a master's page may ask another master, only for the page's data, and only with a session.
+        session = {"Authorization": f"Bearer {tab.evaluate('localStorage.token')}"}
+        view = "/page/view?view=hosts"
+        from_home = {"Origin": home, "Sec-Fetch-Site": "same-site"}
+        from_task = from_home | {"Origin": "https://127.0.0.1:31000"}
+        assert ask(masters, others[0], "GET", view, from_home | session) == (200, home)
+        assert ask(masters, others[0], "GET", view, from_task | session) == (403, None)
+        assert ask(masters, others[0], "OPTIONS", view, from_task) == (401, None)
+        assert ask(masters, others[0], "GET", "/state", from_home | session) == (403, None)
+        assert ask(masters, others[0], "GET", view, from_home | {"Authorization": f"Bearer {password}"}) == (403, None)
+
+        masters.kill(leader)
+        tab.get_by_text("2 of 3 masters answering").wait_for()
+        assert tab.inner_text("h1") in [f"{masters.names[number - 1]} leads" for number in others]
+        assert tab.locator(".outage").count() == 0
+        go_to(tab, "Jobs")
+        tab.get_by_role("link", name="web").first.click()
+        scale(tab, 2)
+        tab.get_by_text("2 of 2 ready").first.wait_for()
+
+        # A browser gives a password to one master only, so that page names the others.
+        wall.get_by_text("The other masters serve this page too").wait_for()
+        assert "leads" not in wall.inner_text("body")
+        wall.get_by_role("link", name=masters.names[others[0] - 1]).click()
+        wall.get_by_text("2 of 3 masters answering").wait_for()
+
+        tab.get_by_role("button", name="Sign out").click()
+        tab.get_by_text("You are signed out.").wait_for()
+        assert "session" not in typed(masters, "keys", "list")
+
+
+def test_a_page_behind_nginx_outlasts_the_leader(masters: Masters) -> None:
+    (port,) = free_ports(1)
+    url = f"https://localhost:{port}"
+    leader = start(masters, MESOS_ACTOR_PAGE_URL=url)
+    start_nginx(masters, port, "https", masters.names)
+    link = masters.ok("page", "--link").strip()
+
+    with chromium() as browser, new_tab(browser, ignore_https_errors=True) as tab:
+        asked = []
+        tab.on("request", lambda request: asked.append(request.url))
+        tab.goto(link)
+        go_to(tab, "Masters")
+        tab.get_by_role("heading", name=f"{masters.names[leader - 1]} leads").wait_for()
+
+        masters.kill(leader)
+        tab.get_by_text("2 of 3 masters answering").wait_for()
+        tab.reload()
+        go_to(tab, "Jobs")
+        tab.get_by_role("link", name="web").first.click()
+        scale(tab, 2)
+        tab.get_by_text("2 of 2 ready").first.wait_for()
+        assert typed(masters, "audit").count("Scale job=web") == 1
+
+        for number in masters.numbers:
+            masters.kill(number)
+        with tab.expect_response(lambda response: response.status == 502 and "/stream" in response.url):
+            pass
+        with tab.expect_request(lambda request: "/stream" in request.url):
+            pass  # by the next try, the page has shown what it makes of nginx's answer
+        assert tab.inner_text(".outage").strip().startswith("The page's server does not answer; trying again.")
+        assert [address for address in asked if not address.startswith(url)] == []

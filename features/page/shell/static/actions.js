@@ -2,14 +2,16 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { model } from "./model.js";
-import { command, commandLine, jobNumber, plural, sign, taskWords } from "./parts.js";
+import { command, commandLine, jobNumber, number, plural, sign, taskWords } from "./parts.js";
 import { problems } from "./sections.js";
 import { act } from "./stream.js";
 
 const DONE_MS = 8000;
 
-/** Fields of a dialog: [name, label, type, first value]. */
+/** Fields of a dialog: [name, label, type, first value, largest number]. The limits are those of features/page/actions.py. */
 const REASON = ["reason", "Reason, shown to others", "text", ""];
+const DEADLINE = ["deadline_s", "Deadline in seconds", "number", 0, 365 * 24 * 3600];
+const MAX_INSTANCES = 2 ** 31;
 
 // An action has a `label`, a `question`, its `effect`, the request's `body`, and the `words` of the same command.
 
@@ -17,7 +19,7 @@ function ofService({ id, name, progress: p }) {
   const one = (verb, label, question, effect, more) => ({ label, question, effect, body: { do: verb, id }, words: () => ["service", verb, jobNumber(id)], ...more });
   return [
     !p.scaling && one("scale", "Scale", `Scale ${name}?`, `It wants ${plural(p.wanted, "instance", "instances")} now. Surplus instances are stopped; the others keep running.`, {
-      fields: [["instances", "Instances", "number", p.wanted]],
+      fields: [["instances", "Instances", "number", p.wanted, MAX_INSTANCES]],
       words: ({ instances }) => ["service", "scale", jobNumber(id), `${instances}`],
     }),
     one("restart", "Restart", `Restart ${name}?`, "Every instance is replaced by a new one of the same version, as in an update."),
@@ -66,7 +68,7 @@ function ofHost({ id, name, cordon, state }) {
     (cordon || isSetAside) && one("uncordon", cordon ? "Uncordon" : "Release", `The host gets new tasks again. This ${cordon ? "also ends a drain" : "ends its quarantine early"}.`),
     !cordon && one("cordon", "Cordon", "No new task starts on the host. Running tasks stay.", [REASON]),
     !cordon?.drain && one("drain", "Drain", "No new task starts on the host. Services start replacements first. Other tasks are killed at the deadline, and batches run them again.",
-      [["deadline_s", "Deadline in seconds", "number", 0], REASON]),
+      [DEADLINE, REASON]),
   ];
 }
 
@@ -80,16 +82,17 @@ const dialog = () => document.querySelector("#confirm");
 
 function ask(ui, action) {
   const values = Object.fromEntries((action.fields ?? []).map(([name, , , value]) => [name, value]));
-  asked = { ...action, values, entered: "", isSent: false, refusal: "" };
+  asked = { ...action, values, entered: "", mistake: "", isSent: false, refusal: "" };
   ui.redraw();
 }
 
 async function send(ui, event) {
   event.preventDefault();
+  if (!asked || asked.isSent) return; // the button is disabled only when the page is next painted
   const own = Object.assign(asked, { isSent: true, refusal: "" });
   ui.redraw();
   const refusal = await act({ ...own.body, ...own.values });
-  Object.assign(own, { isSent: false, refusal });
+  Object.assign(own, { isSent: !refusal, refusal });
   if (!refusal || asked !== own) {
     done = html`${sign(refusal ? "critical" : "good")} ${refusal ? `${refusal}:` : "Accepted:"} <code>${commandLine(...own.words(own.values))}</code>`;
     clearTimeout(forgetting);
@@ -99,18 +102,31 @@ async function send(ui, event) {
   ui.redraw();
 }
 
+function enter(ui, [name, , type, , most], input) {
+  const isNumber = type === "number";
+  asked.values[name] = isNumber ? input.valueAsNumber : input.value;
+  if (isNumber) asked.mistake = input.validity.valid ? "" : `Give a whole number from 0 to ${number(most)}.`;
+  ui.redraw();
+}
+
+/** The second click of a double click confirms nothing: the first has opened the dialog, or has sent the action. */
+const ignoreSecondClick = (event) => event.detail > 1 && event.preventDefault();
+
 function form(ui) {
-  const { label, question, effect, fields = [], typed, values, entered, isSent, refusal, words } = asked;
-  const field = ([name, text, type, first]) => html`<label>${text}<input type=${type} min="0" maxlength="200" ?required=${type === "number"} value=${first}
-    @input=${({ target }) => ((values[name] = type === "number" ? Number(target.value) : target.value), ui.redraw())} /></label>`;
+  const { label, question, effect, fields = [], typed, values, entered, mistake, isSent, refusal, words } = asked;
+  const field = (one) => {
+    const [, text, type, first, most] = one;
+    return html`<label>${text}<input type=${type} min="0" max=${most ?? nothing} maxlength="200" ?required=${type === "number"} value=${first}
+      @input=${({ target }) => enter(ui, one, target)} /></label>`;
+  };
   return html`<form @submit=${(event) => send(ui, event)}>
     <h2 id="question">${question}</h2><p id="effect">${effect}</p>${fields.map(field)}
     ${typed ? html`<label>Type its name to confirm<input type="text" autocomplete="off" @input=${({ target }) => ((asked.entered = target.value), ui.redraw())} /></label>` : nothing}
-    ${command(commandLine(...words(values)))}
-    <p role="alert" class="badtext">${refusal}</p>
+    ${mistake ? nothing : command(commandLine(...words(values)))}
+    <p role="alert" class="badtext">${mistake || refusal}</p>
     <div class="actions"><small>Audited as <b>${model.rights?.name}</b></small>
       <button type="button" ?autofocus=${!fields.length && !typed} @click=${() => dialog().close()}>Close</button>
-      <button class="confirm" ?disabled=${isSent || (typed && entered !== typed)}>${isSent ? "Waiting …" : label}</button></div></form>`;
+      <button class="confirm" @click=${ignoreSecondClick} ?disabled=${isSent || mistake || (typed && entered !== typed)}>${isSent ? "Waiting …" : label}</button></div></form>`;
 }
 
 /** The dialog and the result of the last action. Call `showDialog` after rendering this. */

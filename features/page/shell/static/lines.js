@@ -4,8 +4,15 @@ const MAX_CHARS = 400000;
 const MAX_LINES = 50000;
 const MAX_LINE_CHARS = 100000;
 const MAX_ROWS_UP = 50; // nested progress bars move the cursor up
-const CONTROL = /(\r|\n|\x08+|\x1b\[[0-9;?]*[A-Za-z])/;
-const UNFINISHED_ESCAPE = /\x1b(\[[0-9;?]{0,30})?$/;
+
+// ECMA-48 has three forms of escape: control sequences (colours, the cursor), control strings (titles, hyperlinks),
+// and short ones (character sets). Control characters other than the tab print nothing either.
+const SEQUENCE = /\x1b\[[0-?]*[ -/]*[@-~]/;
+const STRING = /\x1b[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)/;
+const SHORT = /\x1b[ -/]*[0-~]/;
+const CHARACTER = /\x08+|[\x00-\x07\n-\x1f\x7f]/;
+const CONTROL = new RegExp(`(${[SEQUENCE, STRING, SHORT, CHARACTER].map((form) => form.source).join("|")})`);
+const UNFINISHED_ESCAPE = /\x1b(\[[0-?]{0,100}[ -/]{0,2}|[\]PX^_][^\x07\x1b\n]{0,4000}\x1b?|[ -/]{1,2})?$/;
 
 export const hasText = (line, text) => line.text.toLowerCase().includes(text.toLowerCase());
 
@@ -14,9 +21,11 @@ export class Lines {
   all = [];
   version = 0;
   isTrimmed = false;
+  /** The matching lines that follow those in `all`. */
+  furtherMatches = 0;
   #screens = new Map();
 
-  /** With `wanted`, complete lines that lack this text are dropped. */
+  /** Keeps the last lines. With `wanted`, it keeps the first that contain this text, and counts the others. */
   constructor(wanted = "") {
     this.wanted = wanted;
   }
@@ -35,7 +44,15 @@ export class Lines {
       if (at % 2) this.#control(file, screen, part);
       else if (part) this.#print(file, screen, part);
     });
-    this.#trim();
+    if (this.wanted) this.#keepFirstMatches();
+    else this.#keepLast();
+    this.version += 1;
+  }
+
+  /** End a search: no line can change any more. */
+  finish() {
+    for (const line of this.all) line.isComplete = !line.skipped;
+    this.#keepFirstMatches();
     this.version += 1;
   }
 
@@ -69,14 +86,40 @@ export class Lines {
     } else if (code.startsWith("\b")) {
       const line = this.#currentLine(file, screen);
       line.text = line.text.slice(0, -code.length);
-    } else if (code.endsWith("A")) {
-      screen.row = Math.max(0, screen.row - (parseInt(code.slice(2)) || 1));
+    } else if (code.startsWith("\x1b[")) {
+      this.#moveOrErase(screen, code.at(-1), parseInt(code.slice(2)) || 0);
     }
   }
 
-  #trim() {
-    if (this.wanted) this.all = this.all.filter((line) => !line.isComplete || hasText(line, this.wanted));
+  #moveOrErase(screen, letter, parameter) {
+    const line = screen.rows[screen.row];
+    const count = parameter || 1;
+    if ("AF".includes(letter)) screen.row = Math.max(0, screen.row - count);
+    if ("BE".includes(letter)) screen.row = Math.min(screen.rows.length, screen.row + count);
 
+    const goesToStart = "EF".includes(letter) || (letter === "G" && count === 1) || (letter === "D" && count >= line?.text.length);
+    if (goesToStart) screen.overwrites = true;
+
+    // Without a parameter, K erases from the cursor on, which is nothing at the end of a line.
+    if (letter === "K" && line && (parameter || screen.overwrites)) line.text = "";
+  }
+
+  #keepFirstMatches() {
+    const kept = [];
+    let [chars, count] = [0, 0];
+    for (const line of this.all) {
+      if (line.isComplete && !hasText(line, this.wanted)) continue;
+      if (line.isComplete && (chars > MAX_CHARS || count >= MAX_LINES)) {
+        this.furtherMatches += 1;
+      } else {
+        kept.push(line);
+        if (line.isComplete) [chars, count] = [chars + line.text.length, count + 1];
+      }
+    }
+    this.all = kept;
+  }
+
+  #keepLast() {
     let chars = this.all.reduce((sum, line) => sum + line.text.length, 0);
     let count = 0;
     while (chars > MAX_CHARS || this.all.length - count > MAX_LINES) {

@@ -3,7 +3,7 @@
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { Lines, hasText } from "./lines.js";
 import { model } from "./model.js";
-import { bytes, filter, plural } from "./parts.js";
+import { bytes, filter, number, plural } from "./parts.js";
 import { download, readPieces } from "./reads.js";
 import { isLive } from "./sections.js";
 
@@ -52,7 +52,9 @@ async function searchFiles(ui, source, wanted) {
       lines.write(path, data, gap);
     }
   }
+  lines.finish();
   output.searched = lines;
+  ui.toStart();
 }
 
 function position(ui) {
@@ -62,23 +64,27 @@ function position(ui) {
 }
 
 export function output(ui, task, heading) {
+  const wanted = ui.params.find ?? "";
+  if (model.output.searched?.wanted !== wanted) model.output.searched = null;
   const { notice, status, searched } = model.output;
   const source = { id: task.framework_id, task: task.task_id };
-  const wanted = ui.params.find ?? "";
-  const lines = searched?.wanted === wanted ? searched : model.output.lines;
+  const lines = searched ?? model.output.lines;
   const blocks = group(lines, wanted);
 
   // The files of a task that had ended arrive in no telling order, and its errors matter most, so they come last.
   model.output.hadEnded ??= !isLive(task);
   if (model.output.hadEnded) blocks.sort((a, b) => FILES.indexOf(a.file) - FILES.indexOf(b.file));
 
-  const isPartial = lines !== searched && (lines.isTrimmed || blocks.some((part) => part.skipped));
+  const isPartial = !searched && (lines.isTrimmed || blocks.some((part) => part.skipped));
   const search = () => showProgress(ui, "searching …", searchFiles(ui, source, wanted));
-  const count = plural(blocks.reduce((sum, part) => sum + part.texts.length, 0), "line matches", "lines match");
-  const matches = isPartial ? html`${count} here; <button @click=${search}>search all output</button>` : count;
+  const shown = blocks.reduce((sum, part) => sum + part.texts.length, 0);
+  const count = plural(shown + lines.furtherMatches, "line matches", "lines match");
+  let matches = count;
+  if (isPartial) matches = html`${count} here; <button @click=${search}>search all output</button>`;
+  if (searched) matches = html`${count}${lines.furtherMatches ? `, the first ${number(shown)} are shown` : ""}; <button @click=${search}>search again</button>`;
   const save = (path) => showProgress(ui, `reading ${path} …`, download({ ...source, path }, `${task.task_id}.${path}.txt`));
 
-  return html`<section class="rest log"><header>${heading}<p>${notice || (lines === searched ? "as of the search" : position(ui))}</p></header>
+  return html`<section class="rest log"><header>${heading}<p>${notice || (searched ? "as of the search" : position(ui))}</p></header>
     <div class="tools">${filter(ui, "lines that contain …", "find")}<p role="status">${status || (wanted && matches)}</p>
       <p class="saves">Download ${FILES.map((path) => html`<button aria-label="Download ${path}" @click=${() => save(path)}>${path}</button>`)}</p></div>
     <pre tabindex="0" role="log" aria-live="off" aria-label="Output of the task" @scroll=${ui.logScroll}

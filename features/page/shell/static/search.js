@@ -11,7 +11,8 @@ const MAX_ENDED = 3;
 let found = null; // rows of [kind, name, note, address]
 let chosen = 0;
 let failure = "";
-let pending, timer;
+let searching = null; // aborts the search for the field's text
+let opensFirst = false; // Enter was pressed before that search had a result
 
 function rows(text, { frameworks, tasks }) {
   return [
@@ -25,11 +26,14 @@ function rows(text, { frameworks, tasks }) {
 export function finder(ui) {
   const show = (some, problem = "") => {
     [found, chosen, failure] = [some, 0, problem];
+    if (opensFirst && some?.length) leave(some[0][3]);
     ui.redraw();
   };
-  const cancel = () => (clearTimeout(timer), pending?.abort());
-  const search = async (text) => {
-    const { signal } = (pending = new AbortController());
+  const cancel = () => {
+    searching?.abort();
+    [searching, opensFirst] = [null, false];
+  };
+  const search = async (text, signal) => {
     try {
       const { view } = await ask("view", { view: "search", q: text.slice(0, 200) }, signal);
       show(view.failure ? [] : rows(text, view), view.failure);
@@ -44,8 +48,10 @@ export function finder(ui) {
   };
   const oninput = ({ target }) => {
     cancel();
-    if (target.value.trim()) timer = setTimeout(search, TYPING_MS, target.value.trim());
-    else show(null);
+    show(null);
+    if (!target.value.trim()) return;
+    searching = new AbortController();
+    setTimeout(search, TYPING_MS, target.value.trim(), searching.signal);
   };
   const leave = (address) => {
     const field = document.querySelector("#search");
@@ -61,6 +67,7 @@ export function finder(ui) {
       ui.redraw();
     }
     if (event.key === "Enter" && found?.[chosen]) leave(found[chosen][3]);
+    else if (event.key === "Enter") opensFirst = true;
     if (event.key === "Escape") leave();
   };
   const option = ([kind, name, note, address], i) =>

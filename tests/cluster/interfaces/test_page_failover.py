@@ -1,4 +1,4 @@
-"""The web page outlasts its leader: straight from three masters with TLS, and behind the guide's nginx."""
+"""The web page outlasts its leader: straight from three masters with TLS, behind the guide's nginx, and in Firefox."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.runtime.local_processes import free_ports
+from tests.cluster.interfaces.firefox import firefox
 from tests.cluster.interfaces.tabs import chromium, go_to, new_tab, scale, typed
 from tests.cluster.interfaces.test_sign_in import start_nginx
-from tests.cluster.real_cluster import LIMIT_S
+from tests.cluster.real_cluster import LIMIT_S, until
 from tests.cluster.real_masters import Masters
 from tests.features.gateway.shell.certificates import make_certificate
 
-SERVICE = 'name = "web"\ninstances = 1\nshell = "sleep 999"\ncpus = 1'
+SERVICE = 'name = "web"\ninstances = 1\nshell = "echo serving; sleep 999"\ncpus = 1'
 
 
 @pytest.fixture
@@ -133,3 +134,36 @@ def test_a_page_behind_nginx_outlasts_the_leader(masters: Masters) -> None:
             pass  # by the next try, the page has shown what it makes of nginx's answer
         assert tab.inner_text(".outage").strip().startswith("The page's server does not answer; trying again.")
         assert [address for address in asked if not address.startswith(url)] == []
+
+
+def test_firefox_signs_in_outlasts_the_leader_and_acts(masters: Masters) -> None:
+    leader = start(masters)
+    with firefox(masters) as tab:
+        tab.open(masters.ok("page", "--link").strip())
+        for view, text in (("Hosts", "rack:r1"), ("Roles", "Roles and quotas"), ("Events", "What happened")):
+            tab.click("nav a", view)
+            tab.wait_for(text)
+        tab.click("nav a", "Masters")
+        tab.wait_for("3 of 3 masters answering")
+
+        masters.kill(leader)
+        tab.wait_for("2 of 3 masters answering")
+        tab.click("nav a", "Jobs")
+        tab.click("[data-row]", "web")
+        tab.wait_for("\nserving")
+        tab.click(".actions button", "Restart")
+        tab.click("#confirm .confirm", "Restart", times=2)
+        tab.wait_for("Accepted:")
+        tab.click("header button", "Sign out")
+        tab.wait_for("You are signed out.")
+        assert masters.ok("audit").count("Restart job=web") == 1
+        assert tab.reported("network.authRequired") == []
+
+        password = masters.ok("init", "--http", "cluster").strip()
+        tab.open(f"https://{masters.names[masters.until_leader() - 1]}/")
+        (prompt,) = until(lambda: tab.reported("network.authRequired"), "Firefox asks for a password")
+        credentials = {"type": "password", "username": "cluster", "password": password}
+        request = prompt["request"]["request"]
+        tab.call("network.continueWithAuth", request=request, action="provideCredentials", credentials=credentials)
+        tab.wait_for("the cluster's key")
+        assert [entry["text"] for entry in tab.reported("log.entryAdded") if entry["type"] == "javascript"] == []

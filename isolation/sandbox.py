@@ -12,6 +12,7 @@ import contextlib
 import errno
 import hashlib
 import os
+import re
 import stat
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -73,7 +74,8 @@ def list_files(sandbox: str, request: ListFiles) -> FileList:
     """Return the answer to `request`. Never raises."""
     try:
         try:
-            entries, last = list_directory(sandbox, request.path, MAX_FEW, bytes.fromhex(request.after))
+            after = bytes.fromhex(request.after)
+            entries, last = list_directory(sandbox, request.path, MAX_FEW, after, request.exact_names)
             return FileList(request.operation_id, entries, next=last.hex())
         except NotADirectoryError:
             return FileList(request.operation_id, (_describe_file(sandbox, request.path),), is_directory=False)
@@ -84,12 +86,14 @@ def list_files(sandbox: str, request: ListFiles) -> FileList:
     return FileList(request.operation_id, error=f"path: cannot list {request.path!r:.200}: {problem}", problem="path")
 
 
-def list_directory(sandbox: str, path: str, limit: int, after: bytes = b"") -> tuple[tuple[DirectoryEntry, ...], bytes]:
+def list_directory(
+    sandbox: str, path: str, limit: int, after: bytes = b"", exact_names: bool = False
+) -> tuple[tuple[DirectoryEntry, ...], bytes]:
     """Return the first `limit` entries whose names sort behind `after`, and the `after` of the next page, or b"".
     Raises OSError, ValueError."""
     name = os.path.normpath(path)
     try:
-        return _list_page(sandbox, path, limit, after)
+        return _list_page(sandbox, path, limit, after, exact_names)
     except FileNotFoundError:
         former = _former_files(sandbox)
         if former is not None and name == ".":
@@ -124,7 +128,9 @@ def _former_file(sandbox: str, path: str) -> DirectoryEntry | None:
     return (_former_files(sandbox) or {}).get(os.path.normpath(path))
 
 
-def _list_page(sandbox: str, path: str, limit: int, after: bytes) -> tuple[tuple[DirectoryEntry, ...], bytes]:
+def _list_page(
+    sandbox: str, path: str, limit: int, after: bytes, exact_names: bool
+) -> tuple[tuple[DirectoryEntry, ...], bytes]:
     is_top = os.path.normpath(path) == "."
     streams = [name.encode() for name in STREAMS] if is_top and files_of(sandbox) != sandbox else []
     found = []
@@ -136,7 +142,7 @@ def _list_page(sandbox: str, path: str, limit: int, after: bytes) -> tuple[tuple
             with contextlib.suppress(FileNotFoundError):  # removed during the listing
                 is_stream = name in streams
                 about = os.lstat(f"{sandbox}/{name.decode()}") if is_stream else os.lstat(name, dir_fd=directory)
-                found.append(_entry(name, about))
+                found.append(_entry(_escape_stray_bytes(name) if exact_names else name, about))
 
     link = find_link(sandbox) if is_top else None
     if link is not None:
@@ -145,7 +151,19 @@ def _list_page(sandbox: str, path: str, limit: int, after: bytes) -> tuple[tuple
     return tuple(found), page[-1] if len(page) == limit else b""
 
 
+def _escape_stray_bytes(name: bytes) -> bytes:
+    """See `ListFiles.exact_names`. No name has a NUL, so the escapes are unambiguous."""
+    text = name.decode(errors="surrogateescape")
+    return re.sub("[\udc80-\udcff]", lambda found: f"\0{ord(found[0]) & 0xFF:x}", text).encode()
+
+
+def _unescaped(path: str) -> str:
+    """Undo `_escape_stray_bytes`. No escape stands for ASCII, so none can hide a slash or a dot."""
+    return re.sub("\0([89a-f][0-9a-f])", lambda found: chr(0xDC00 + int(found[1], 16)), path)
+
+
 def _opened(sandbox: str, path: str, flags: int) -> contextlib.AbstractContextManager[int]:
+    path = _unescaped(path)
     if "\0" in path:
         raise ValueError(path)
     link = find_link(sandbox)
@@ -209,7 +227,7 @@ def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) ->
     discarded. A negative `offset_bytes` counts from the end. Raises ReadError unless `path` is a regular file inside
     the sandbox.
     """
-    if not path or "\0" in path or len(path.encode(errors="replace")) > MAX_PATH_BYTES:
+    if not path or "\0" in _unescaped(path) or len(path.encode(errors="replace")) > MAX_PATH_BYTES:
         raise ReadError(f"path: {path!r:.80} is not the name of a file in a sandbox")
     if length_bytes < 0:
         raise ReadError(f"length_bytes: {length_bytes} is negative; ask for 0 or more")

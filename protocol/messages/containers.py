@@ -551,6 +551,9 @@ class ListFiles(Message, frozen=True):
     """The agent from whose saved results the leader answers, as in ReadFile."""
     only_results: bool = False
     """Leave out what the task has not made: its unchanged inputs, its /tmp, and the agent's own files."""
+    exact_names: bool = False
+    """In a name that is not UTF-8, write each stray byte as NUL and two hex digits, instead of U+FFFD. A `path` may
+    have such names."""
 
 
 class FileList(Message, frozen=True):

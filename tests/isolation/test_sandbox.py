@@ -25,7 +25,7 @@ from mesos_actor.isolation.inside import remove_tree
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
 from mesos_actor.isolation.retention import ages, collector, tombstones
-from mesos_actor.isolation.sandbox import MAX_READ_BYTES, FileSandbox
+from mesos_actor.isolation.sandbox import MAX_READ_BYTES, FileSandbox, list_files, read_files
 from mesos_actor.isolation.sandbox_browser import inspect_path
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, OperationId, Principal
@@ -52,6 +52,27 @@ from mesos_actor.runtime.clients.removal_text import removal_error
 from tests.patience import PATIENCE_S
 
 # Listing and reading a sandbox never leaves it, and never blocks.
+
+
+def test_exact_names_reach_files_whose_names_are_not_utf_8_and_nothing_outside(tmp_path: Path) -> None:
+    folder = tmp_path / "sandbox" / "é\udcff"
+    folder.mkdir(parents=True)
+    (tmp_path / "secret").write_text("secret")
+    (folder / "\udce4.txt").write_text("a")
+    (folder / "\udcf6.txt").write_text("o")
+    sandbox = str(folder.parent)
+
+    def names(path: str, exact_names: bool = True) -> list[str]:
+        request = ListFiles(OperationId(""), FrameworkId("f"), ContainerId("c"), path, exact_names=exact_names)
+        return [entry.name for entry in list_files(sandbox, request).entries]
+
+    def read(path: str) -> FileData:
+        return read_files(sandbox, ReadFile(ContainerId("c"), FrameworkId("f"), path, 0, 100))
+
+    assert names("", exact_names=False) == ["é\ufffd"]
+    (name,) = names("")
+    assert [read(f"{name}/{file}").data for file in names(name)] == [b"a", b"o"]
+    assert "is not the name of a file" in read("\x002e\x002e/secret").error
 
 
 @pytest.mark.parametrize(

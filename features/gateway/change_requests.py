@@ -6,10 +6,11 @@ slow gets no copies, which would make it slower.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, json
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
@@ -43,6 +44,12 @@ def status_of(reason: str) -> int:
     return STATUSES.get(reason, 400)
 
 
+def _keyed_id(request: HttpRequest, key: str) -> OperationId:
+    """Return an operation id that no other client, and no other request with this key, can have."""
+    named = json.encode((request.principal, key, request.body))
+    return OperationId(f"http-{hashlib.blake2b(named, digest_size=16).hexdigest()}")
+
+
 class _ChangeRequest(Struct, eq=False):
     """One HTTP request, which may need several messages."""
 
@@ -74,12 +81,16 @@ class ChangeRequests:
         messages: Sequence[Any],
         success: int = 200,
         status_of: Callable[[str], int] = status_of,
+        key: str = "",
     ) -> None:
         """Send `messages` to the leader and respond once all are answered: with `success`, or with `status_of` the
         first refusal's reason.
 
         The leader authorizes and audits each message as one of the client's. Raises CallError if one exceeds a limit of
         the protocol, or too many requests are pending.
+
+        `key` is the client's idempotency key for a single message. A repeat with it has the same operation id at every
+        gateway, so it takes no further effect.
         """
         access = self._mirror.access
         # With `as_client`, the process's own key is the client's.
@@ -95,6 +106,9 @@ class ChangeRequests:
                 encoded(kind, message)  # the leader's refusal of an unreadable message names no operation
         except LocalError as error:
             raise CallError(400, str(error)) from None
+        keyed_id = _keyed_id(request, key) if key else None
+        if keyed_id in self._change_requests:
+            raise CallError(503, "This request still waits for the leading master")
         owners = (change.request.principal for change in self._change_requests.values())
         if access.is_full_for(request.principal, len(self._change_requests) + len(messages) - 1, MAX_REQUESTS, owners):
             raise CallError(503, f"{len(self._change_requests)} requests wait for the leading master; try again later")
@@ -102,7 +116,7 @@ class ChangeRequests:
             ctx.set_timer("requests", RETRY_US)
         change = _ChangeRequest(replace(request, body=b"", headers={}), ctx.now_us + TIMEOUT_US, success, status_of)
         for message in messages:
-            operation_id = OperationId(f"http-{ctx.rng.getrandbits(128):032x}")
+            operation_id = keyed_id or OperationId(f"http-{ctx.rng.getrandbits(128):032x}")
             own = replace(message, operation_id=operation_id)
             change.waiting[operation_id] = (
                 OnBehalf(operation_id, request.principal, request.peer, own) if audits else own

@@ -1,8 +1,9 @@
 """The actions behind the web page's buttons. Each becomes one change request, which the leader authorizes and audits as
 the reader's own.
 
-    POST /page/action    {"do": "scale", "id": FRAMEWORK_ID, "instances": 3}
+    POST /page/action?key=RANDOM    {"do": "scale", "id": FRAMEWORK_ID, "instances": 3}
 
+The key makes a repeat harmless: a browser sends a request again by itself if a kept connection breaks.
 `rights` only tells the browser which buttons to show.
 """
 
@@ -17,6 +18,7 @@ from mesos_actor.actors.actor import Context
 from mesos_actor.features.gateway.answers import JSON, CallError, check_method
 from mesos_actor.features.gateway.change_requests import ChangeRequests, status_of
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
+from mesos_actor.features.gateway.routes import query_of
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.ids import AgentId, FrameworkId, OperationId, TaskId
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
@@ -94,7 +96,9 @@ class Actions:
         action = _parsed(request.body)
         if action.do == "rollback":
             self._check_version(action)
-        self._change_requests.submit(ctx, request, [request_of(action)], status_of=partial(self._status_of, action))
+        key = query_of(request).get("key", "")
+        statuses = partial(self._status_of, action)
+        self._change_requests.submit(ctx, request, [request_of(action)], status_of=statuses, key=key)
 
     def _status_of(self, action: Action, reason: str) -> int:
         """Return the HTTP status for a refusal. The leader says `unavailable` of every scheduler that it cannot reach,

@@ -155,6 +155,27 @@ def test_a_rollback_survives_a_failover_and_is_not_repeated_from_a_stale_dialog(
     assert act(sim, page, "rollback", shop, version=2) == 409 and instruct(sim, shop)["version"] == rolled_back
 
 
+@pytest.mark.slow
+def test_an_action_that_is_repeated_with_its_key_takes_effect_once_at_any_gateway() -> None:
+    sim = teams()
+    shop = submit(sim, "service", SHOP)
+    first, second = (page_server(sim, name) for name in ("first", "second"))
+    sim.run(10)
+    body = json.dumps({"do": "restart", "id": shop}).encode()
+
+    def restart(*gateways: SimGateway, key: str) -> list[int]:
+        exchanges = [gateway.request(f"/page/action?key={key}", body, JSON, "ann") for gateway in gateways]
+        sim.run(30)
+        return [exchange.status for exchange in exchanges]
+
+    assert restart(first, first, key="a") == [200, 503]
+    version = instruct(sim, shop)["version"]
+    assert restart(second, key="a") == [200]
+    assert instruct(sim, shop)["version"] == version
+    assert restart(second, key="b") == [200]
+    assert instruct(sim, shop)["version"] == version + 1
+
+
 @BOTH
 def test_foreign_and_invalid_requests_reach_no_master(has_own_process: bool) -> None:
     sim = cluster(1)

@@ -1,10 +1,10 @@
 """The server of the web page: a part of a gateway, or the whole actor of `mesos-actor page`.
 
     the leader ─▶ feed ─▶ mirror ─▶ tiles ────────┐
-    the leader ─▶ polls (problems, events) ───────┼─▶ views ─▶ streams ─▶ server-sent events ─▶ shell/static
-    the history ─▶ lookups (an old job or task) ──┤
+    the leader ─▶ polls (totals, events) ─────────┼─▶ views ─▶ streams ─▶ server-sent events ─▶ shell/static
+    the leader ─▶ lookups (problems, old jobs) ───┤
     agents (task output) ─────────────────────────┘
-    the leader, agents ─▶ reads (definitions, files, measured use) ─▶ shell/static, on request
+    the leader, agents ─▶ reads (quotas, why, files, measured use) ─▶ shell/static, on request
     the history ─▶ listings, shell/reports ─▶ reads
     a button ─▶ actions ─▶ the gateway's requests ─▶ the leader
 

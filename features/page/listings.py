@@ -10,6 +10,7 @@ import msgspec
 
 from mesos_actor.features.gateway.answers import CallError
 from mesos_actor.features.jobs.summary import CRON_LABEL
+from mesos_actor.features.page.filters import has_words
 from mesos_actor.features.page.lookups import FAILURES, UNSET, mirror_job, mirror_task
 from mesos_actor.features.page.scene import DEFAULT_ROWS, Query, Scene, number
 from mesos_actor.features.page.views import framework_row, task_row
@@ -49,6 +50,7 @@ def list_jobs(scene: Scene, query: Query, answer: questions.QueryResult) -> Json
                 jobs.append(job)
 
     ended = [mirror_job(msgspec.json.decode(row)) for row in answer.rows]
+    ended = [job for job in ended if has_words(job, query.get("words", ""))]
     by_id = {job.row.framework_id: job for job in (*reversed(jobs[-DEFAULT_ROWS:]), *ended)}
     return {"rows": [framework_row(scene, job) for job in by_id.values()], "next": answer.next}
 

@@ -1,7 +1,8 @@
 """Finds the job or the task that a web page shows: in the mirror of the leader's state, or else in the history.
 
 What the history has is given the mirror's types, so views, output and files need no code for old jobs. A view cannot
-wait. Its first look only notes a question, and the view is built again until the answer is there.
+wait. Its first look only notes a question, and the view is built again until the answer is there. Views
+ask the leader in the same way for what depends on the viewer's rights, such as the problems.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from mesos_actor.protocol.ids import (
     Role,
     id_number,
     is_sidecar,
+    qualified_name,
 )
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
@@ -52,6 +54,8 @@ RETRY_US = 3 * SECOND_US
 """The pause before a lookup is repeated that has found nothing, or something that has not ended."""
 MAX_RETRY_US = 24 * SECOND_US
 """The longest pause before an unanswered lookup is repeated. Frequent repeats would keep a slow leader overloaded."""
+STALE_US = 3 * RETRY_US
+"""The age at which the answer to a repeated question no longer describes the present."""
 KEEP_US = 60 * SECOND_US
 """How long found rows stay valid, and how long a lookup is kept that no page uses."""
 MAX_CANDIDATES = 10
@@ -74,6 +78,14 @@ def on_behalf(viewer: str, question: Query | QueryHistory | ReadJob) -> Message:
 
 def tasks_of(framework: MirroredFramework) -> Iterable[TaskRow]:
     return chain(framework.ended.values(), framework.unreachable.values(), framework.tasks.values())
+
+
+def is_named(job: MirroredFramework, word: str) -> bool:
+    """Whether a command would take the word for this job: its number, id or name, or `NAME.ROLE`."""
+    row = job.row
+    if is_number(word):
+        return int(word) == id_number(row.framework_id)
+    return word in (row.framework_id, row.info.name, qualified_name(row.info.name, row.info.roles))
 
 
 def info_of(job: JobRow) -> FrameworkInfo:
@@ -121,6 +133,9 @@ def mirror_task(past: PastTask) -> TaskRow:
 class _Lookup(msgspec.Struct):
     viewer: str
     question: Query | QueryHistory
+    may_be_final: bool
+    """Whether rows that have ended can be kept, because the answer cannot change."""
+    answered_us: int = 0
     used_us: int = 0
     due_us: int = 0
     rows: list[Any] = []
@@ -129,7 +144,7 @@ class _Lookup(msgspec.Struct):
 
 
 class Lookups:
-    """A cache of the history queries of the open web pages, with their latest answers. Viewers who see the same share a
+    """A cache of the queries of the open web pages, with their latest answers. Viewers who see the same share a
     question.
     """
 
@@ -137,10 +152,12 @@ class Lookups:
         self._lookups: dict[tuple[str, bytes], _Lookup] = {}
         self._asked = Address("")
 
-    def look_up(self, visibility: Visibility, question: Query | QueryHistory, now_us: int) -> _Lookup:
+    def look_up(
+        self, visibility: Visibility, question: Query | QueryHistory, now_us: int, *, may_be_final: bool = True
+    ) -> _Lookup:
         """Return what is known so far. `ask` sends a new question."""
         key = (visibility.key, msgspec.msgpack.encode(question))
-        lookup = self._lookups.pop(key, None) or _Lookup(visibility.principal, question)
+        lookup = self._lookups.pop(key, None) or _Lookup(visibility.principal, question, may_be_final)
         lookup.viewer = visibility.principal
         lookup.used_us = now_us
         self._lookups[key] = lookup
@@ -153,8 +170,12 @@ class Lookups:
     def ask(self, ctx: Context, leader: Address) -> None:
         """Send the questions that a page has used since they fell due."""
         self._lookups = {key: lookup for key, lookup in self._lookups.items() if ctx.now_us - lookup.used_us < KEEP_US}
+        is_new_leader = leader != self._asked
         self._asked = leader
         for lookup in self._lookups.values():
+            if is_new_leader:
+                lookup.due_us = 0
+                lookup.pauses_us.reset()
             if not leader or lookup.used_us < lookup.due_us:
                 continue
             if not lookup.question.operation_id:  # a repetition keeps the id, so that a slow answer still counts
@@ -179,8 +200,9 @@ class Lookups:
         else:
             lookup.rows = [msgspec.json.decode(row) for row in message.rows]
             lookup.obstacle = ""
-            is_final = lookup.rows and all(row.get("ended_us") or row.get("since_us") for row in lookup.rows)
-            lookup.due_us = ctx.now_us + (KEEP_US if is_final else RETRY_US)
+            lookup.answered_us = ctx.now_us
+            have_ended = lookup.rows and all(row.get("ended_us") or row.get("since_us") for row in lookup.rows)
+            lookup.due_us = ctx.now_us + (KEEP_US if have_ended and lookup.may_be_final else RETRY_US)
         return True
 
 
@@ -204,17 +226,19 @@ class Finder:
         self.obstacle = self.obstacle or lookup.obstacle
         return lookup.rows
 
+    def follow(self, what: str, **match: str) -> list[Any] | None:
+        """Return the first page of a query that is repeated while the view is open; None without a current answer."""
+        lookup = self._lookups.look_up(self._visibility, Query(UNSET, what, match), self._now_us, may_be_final=False)
+        self.obstacle = self.obstacle or lookup.obstacle
+        return lookup.rows if lookup.answered_us and self._now_us - lookup.answered_us < STALE_US else None
+
     def find_job(self, name: str) -> MirroredFramework | None:
         """By id; or by name or number, preferring the viewer's own, then one that has not ended, then the newest."""
         state = self._visibility.state
         if name in state.frameworks and self._visibility.sees(name):
             return state.frameworks[FrameworkId(name)]
 
-        named = [
-            framework
-            for framework in self._visibility.frameworks()
-            if name == (str(id_number(framework.row.framework_id)) if is_number(name) else framework.row.info.name)
-        ]
+        named = [framework for framework in self._visibility.frameworks() if is_named(framework, name)]
         is_id = state.master is not None and name.startswith(f"{state.master.cluster_id}-")
         if not (is_id or is_number(name) or _are_shared(named)):
             own = [framework for framework in named if framework.row.info.principal == self._owner]

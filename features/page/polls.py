@@ -1,5 +1,5 @@
-"""Polls the masters for the web page's data that the mirror lacks: problems, events and the state of the registry's
-replicas.
+"""Polls the masters for the web page's data that the mirror lacks: the totals of `status`, events and the state of the
+registry's replicas.
 
 There is one poll for all pages, and none while no page is open.
 """
@@ -18,6 +18,7 @@ from mesos_actor.protocol.ids import Address, Node, OperationId, address, node_o
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF
 from mesos_actor.protocol.messages.raft import DescribeMember, MemberDescription
+from mesos_actor.protocol.resources.amounts import scalars
 from mesos_actor.protocol.senders import Sender
 
 PREFIX = "page-"
@@ -28,19 +29,20 @@ STALE_US = 3 * POLL_US
 """The age at which an answer no longer describes the present."""
 MAX_MEMBERS = 20
 """The most masters that are polled for the state of their replicas."""
-_PROBLEMS, _EVENTS, _MEMBER = (OperationId(f"{PREFIX}{name}") for name in ("problems", "events", "member"))
+_STATUS, _EVENTS, _MEMBER = (OperationId(f"{PREFIX}{name}") for name in ("status", "events", "member"))
 
 
 class Polls:
-    """The web page's poller of the masters, with the latest problems, events and states of replicas. A lost request or
-    answer is made up for by the next poll. `wake` is called when problems arrive after a time without an answer.
+    """The web page's poller of the masters, with the latest totals, events and states of replicas. A lost request or
+    answer is made up for by the next poll. `wake` is called when totals arrive after a time without an answer.
     """
 
     def __init__(self, feed: Feed, wake: Callable[[Context], None]) -> None:
-        self.problems: list[dict[str, Any]] = []
-        """The first page of the query `problems`: the 1,000 most severe."""
-        self.problems_us = 0
-        """When the problems arrived."""
+        self.resources: dict[str, float] = {}
+        """The scalar resources of the connected hosts."""
+        self.used: dict[str, float] = {}
+        """What is in use on them."""
+        self._answered_us = 0
         self.events: list[dict[str, Any]] = []
         """The journal, oldest first."""
         self.members: dict[str, tuple[int, MemberDescription]] = {}
@@ -52,7 +54,7 @@ class Polls:
 
     def is_fresh(self, now_us: int) -> bool:
         """Whether the leader has answered lately."""
-        return now_us - self.problems_us < STALE_US
+        return now_us - self._answered_us < STALE_US
 
     def ask(self, ctx: Context, of_members: bool) -> None:
         """Send the requests that are due."""
@@ -60,7 +62,7 @@ class Polls:
         if leader and ctx.now_us - self._asked_us >= POLL_US:
             self._asked_us = ctx.now_us
             self._ask_for_events(ctx, self.events[-1]["position"] if self.events else "")
-            ctx.send(leader, Query(_PROBLEMS, "problems"))
+            ctx.send(leader, Query(_STATUS, "status"))
         if of_members and ctx.now_us - self._members_asked_us >= POLL_US:
             self._members_asked_us = ctx.now_us
             known = list(self.member_names)
@@ -81,11 +83,12 @@ class Polls:
         if sender != self._feed.leader:
             return
         rows = [msgspec.json.decode(row) for row in message.rows]
-        if message.operation_id == _PROBLEMS:
+        if message.operation_id == _STATUS:
             if not self.is_fresh(ctx.now_us):
                 self._wake(ctx)
-            self.problems = rows
-            self.problems_us = ctx.now_us
+            self.resources = scalars(rows[0]["resources"])
+            self.used = scalars(rows[0]["used"])
+            self._answered_us = ctx.now_us
         elif message.operation_id == _EVENTS:
             self._add_events(rows)
             if message.next:

@@ -1,12 +1,12 @@
 """The web page's reads of data that the mirror of the leader's state lacks. Each is one question to the leader or to an
 agent, made when a page asks for it.
 
-    GET /page/read?what=definition|actors|addresses|place|report&id=JOB
+    GET /page/read?what=definition|actors|addresses|place|why|dependents|report&id=JOB
     GET /page/read?what=launch|curve|files|file&id=JOB&task=TASK&path=…&after=…&offset=…
-    GET /page/read?what=jobs&name|numbers|owner|state|cron_ids=…&live&limit=…&after=…
+    GET /page/read?what=jobs&name|numbers|owner|state|cron_ids|words=…&live&limit=…&after=…
     GET /page/read?what=tasks&id=JOB&state|hostname|words=…&after=…
-    GET /page/read?what=usage&host=AGENT
-    GET /page/read?what=queue|timeline|shares|pools/list
+    GET /page/read?what=usage|why|problems&host=AGENT
+    GET /page/read?what=queue|timeline|shares|quotas|pools/list
 
 The answer is JSON, which has only an `error` if the question has failed. A gateway asks with the cluster's key, so
 the reader's rights are checked here, or by the leader for what is asked on the reader's behalf.
@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -27,6 +27,8 @@ from mesos_actor.features.gateway import routes
 from mesos_actor.features.gateway.answers import HTTP, JSON, CallError, check_method
 from mesos_actor.features.gateway.mirroring.feed import Feed
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework
+from mesos_actor.features.jobs import waits
+from mesos_actor.features.jobs.hosting.dormancy import DEPENDENTS_QUERY
 from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.features.jobs.hosting.submission import SUBMISSION, read_state
 from mesos_actor.features.jobs.specs.definition import definition_text
@@ -50,6 +52,9 @@ from mesos_actor.protocol.messages.jobs import JobPage, ReadJob
 from mesos_actor.protocol.messages.page import ReadReport
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 
+if TYPE_CHECKING:
+    from mesos_actor.protocol.rows.explanations import Explanation
+
 MAX_READS = 200
 """Limit on unanswered reads. A team gets half of what the others leave."""
 TIMEOUT_US = 5 * SECOND_US
@@ -60,8 +65,10 @@ REPORTS = local("reports")
 """The address of the port that builds a job's report."""
 PIECE_BYTES = 256 << 10
 """The most bytes of a file that one read asks for."""
-MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500, "pools/list": 50}
-"""The queries that the leader answers as the reader may see them, and how many rows a page shows."""
+MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500, "quotas": 500, "pools/list": 50}
+"""The queries that the leader answers as the reader may see them, and how many rows a page shows. The browser
+gets the `rows`, and whether the leader `has_more`.
+"""
 _NOT_KEPT = "The cluster has not kept the job's definition. Each task shows its command."
 _LISTS = {"jobs": listings.list_jobs, "tasks": listings.list_tasks}
 
@@ -117,8 +124,7 @@ class Reads:
         name = f"{ctx.rng.getrandbits(128):032x}"
         self._open[name] = (replace(request, body=b"", headers={}), question)
         message = replace(question.message, operation_id=OperationId(name))
-        if query["what"] in _LISTS:
-            assert isinstance(message, Query | QueryHistory)
+        if question.to == self._feed.leader and isinstance(message, Query | QueryHistory):
             ctx.send(question.to, on_behalf(principal, message))
         else:
             ctx.send(question.to, message)
@@ -130,10 +136,12 @@ class Reads:
         leader = self._feed.leader
         what = query.get("what", "")
         if what in MAX_ROWS:
-            match = {"viewer": visibility.principal, "by_place": ""}
+            match = {} if what == "quotas" else {"viewer": visibility.principal, "by_place": ""}
             return _Question(leader, Query(UNSET, what, match, limit=MAX_ROWS[what]))
         if what == "usage" and (agent := state.agents.get(AgentId(query.get("host", "")))):
             return _Question(agent.row.info.address, Query(UNSET, "usage"), partial(_visible, visibility))
+        if what in ("why", "problems") and query.get("host"):
+            return _Question(leader, Query(UNSET, what, {"agent_id": query["host"]}))
         if what == "jobs":
             return _Question(leader, listings.ask_for_jobs(query), timeout_us=HISTORY_TIMEOUT_US)
         if what == "tasks":
@@ -154,6 +162,10 @@ class Reads:
         job_id = job.row.framework_id
         if what == "place":
             return _Question(leader, Query(UNSET, "queue", {"framework_id": job_id}))
+        if what == "why":
+            return _Question(leader, Query(UNSET, "why", {"framework_id": job_id}), _explained)
+        if what == "dependents":
+            return _Question(leader, Query(UNSET, DEPENDENTS_QUERY, {"framework_id": job_id}))
         if what == "addresses":
             return _Question(leader, Query(UNSET, "endpoints", {"service": job_id}), lambda rows: rows[1:])
         if what in ("curve", "files", "file"):
@@ -192,6 +204,8 @@ class Reads:
 
     def _convert(self, ctx: Context, request: HttpRequest, question: _Question, answer: _Answer) -> object:
         query = routes.query_of(request)
+        if query["what"] in MAX_ROWS and isinstance(answer, QueryResult):
+            return {"rows": _content(answer), "has_more": bool(answer.next)}
         if query["what"] not in _LISTS or not isinstance(answer, QueryResult):
             return question.convert(_content(answer))
 
@@ -241,6 +255,15 @@ def _content(answer: _Answer) -> object:
     if isinstance(answer, Refused) and answer.reason == "unknown-framework":  # a `run`, or a large finished batch
         raise InvalidInput(_NOT_KEPT)
     raise InvalidInput(answer.error if isinstance(answer, FileData | FileList) else answer.text)
+
+
+def _explained(rows: list[Explanation]) -> object:
+    """The `text` with which `why` begins, and the `reasons` that follow it; neither if the job wants nothing."""
+    refusals = waits.refusals_in(rows)
+    if not rows or rows[0]["kind"] != "framework" or waits.is_content(refusals):
+        return {"text": "", "reasons": []}
+    reasons = [*waits.obstacles_of(rows[0], refusals), *waits.reasons_with_hosts(refusals)]
+    return {"text": rows[0]["text"], "reasons": reasons}
 
 
 def _curve(answer: FileData) -> Curve:

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from mesos_actor.actors.master_parts.problems.masters import HEAVY_USER
 from mesos_actor.features.page.lookups import Finder
 from mesos_actor.features.page.polls import Polls
 from mesos_actor.features.page.tiles import Tiles, Usage
@@ -52,12 +51,13 @@ class Scene(Struct):
     followed: FollowedTask | None = None
     """Set by the view."""
 
-    def visible(self, rows: list[JsonObject]) -> Iterator[JsonObject]:
-        """Yield the problems or events that name no framework, or one that may be seen."""
+    def events(self) -> Iterator[JsonObject]:
+        """Yield the events that may be seen, oldest first."""
+        rows = self.polls.events
         self.scanned += len(rows)
-        if self.visibility.key:  # not all roles are visible
-            rows = [row for row in rows if row.get("kind") not in (*ROLE_EVENT_KINDS, HEAVY_USER)]
-        return (row for row in rows if not row.get("framework_id") or self.visibility.sees(row["framework_id"]))
+        if not self.visibility.sees_all:
+            rows = [row for row in rows if row["kind"] not in ROLE_EVENT_KINDS]
+        return (row for row in rows if not row["framework_id"] or self.visibility.sees(row["framework_id"]))
 
 
 def number(query: Query, name: str, default: int, most: int) -> int:

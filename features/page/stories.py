@@ -6,12 +6,14 @@ agent is, and agents register again because a leader was elected. Events of one 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from msgspec import Struct
 
 from mesos_actor.actors.actor import SECOND_US
+from mesos_actor.actors.master_parts.problems.problem import counted
 
 Event = dict[str, Any]
 
@@ -51,6 +53,22 @@ _OF_FRAMEWORK = {
 }
 """Kind of event -> the kinds that begin a story of the same framework to which it belongs."""
 _ROUTINE = {"framework-subscribed", "framework-removed", "task-killed"}
+_OF_HOSTS = {
+    "added": "joined",
+    "disconnected": "lost the connection",
+    "reconnected": "reconnected",
+    "unreachable": "became unreachable",
+    "gone": "left for good",
+    "not-ready": "stopped taking tasks",
+    "ready": "recovered",
+    "draining": "began to drain",
+}
+_OUTCOMES = {
+    "finished": "finished",
+    "removed": "was removed",
+    "torn down": "was cancelled",
+    "cancelled": "was cancelled",
+}
 
 
 class Story(Struct):
@@ -65,6 +83,10 @@ class Story(Struct):
         self.events.append(event)
         self.steps.setdefault(event["kind"], []).append(event)
 
+    def describe(self, name_of: Callable[[str], str]) -> list[Event]:
+        """Return for each step one of its events, with the step's `text`, `count` and times. `name_of` names a job."""
+        return [_describe(same, name_of, is_effect=at > 0) for at, same in enumerate(self.steps.values())]
+
     @property
     def last_us(self) -> int:
         return int(self.events[-1]["time_us"])
@@ -73,6 +95,59 @@ class Story(Struct):
     def is_routine(self) -> bool:
         """Whether the story is only about work that began, or ended as it should."""
         return _ROUTINE.issuperset(self.steps) and not any(event["cause"].startswith("failed") for event in self.events)
+
+
+def _describe(same: list[Event], name_of: Callable[[str], str], is_effect: bool) -> Event:
+    shown = same[-1] if same[0]["task_id"] else same[0]  # the newest task is the one whose output is wanted
+    has_several_causes = shown["task_id"] and any(event["cause"] != shown["cause"] for event in same)
+    step = shown | {
+        "count": len(same),
+        "cause": "" if has_several_causes else shown["cause"],
+        "hosts": len({event["agent_id"] for event in same}),
+        "frameworks": len({event["framework_id"] for event in same}),
+        "time_us": same[0]["time_us"],
+        "last_us": same[-1]["time_us"],
+    }
+    return step | {"text": _words(step, shown["framework_id"] and name_of(shown["framework_id"]), is_effect)}
+
+
+def _words(step: Event, job: str, is_effect: bool) -> str:
+    subject, _, what = step["kind"].partition("-")
+    count = step["count"]
+    hosts = step["hosts"]
+    cause: str = step["cause"]
+    because = cause and f": {re.sub(r'^[A-Z_]+: ', '', cause)}"  # without the reason's code
+    times = f" {count:,} times" if count > 1 else ""
+    jobs = _and_others(job, step["frameworks"], "job")
+
+    if subject == "agent":
+        did = _OF_HOSTS.get(what) or f"{'were' if hosts > 1 else 'was'} {what}{job and f' from {job}'}"
+        if hosts > 1:
+            return f"{_and_others(step['hostname'], hosts, 'host')} {did}"
+        return f"{step['hostname']} {did}{times}{'' if what in ('added', 'disconnected', 'ready') else because}"
+
+    if subject == "task":
+        did = what if what == "failed" else f"{'were' if count > 1 else 'was'} {what}"
+        where = f" on {hosts:,} hosts" if hosts > 1 else step["hostname"] and f" on {step['hostname']}"
+        return f"{f'{count:,} tasks' if count > 1 else step['task_id']} of {jobs} {did}{where}{because}"
+
+    if step["framework_id"]:
+        did = what
+        if what == "subscribed":
+            did = "reconnected" if is_effect else "was submitted"
+        elif what == "removed":
+            did = _OUTCOMES.get(cause, "ended")
+        if what == "subscribed" or did in _OUTCOMES.values():
+            because = ""
+        if step["frameworks"] > 1:
+            return f"{jobs} {re.sub(r'^was ', 'were ', did)}{because}"
+        return f"{jobs} {did}{times}{because}"
+
+    return cause.replace("tcp://", "") if subject == "leader" else f"{subject} {what}{because}"
+
+
+def _and_others(name: str, count: int, noun: str) -> str:
+    return f"{name} and {counted(count - 1, f'other {noun}')}" if count > 1 else name
 
 
 class _Teller:

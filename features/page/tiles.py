@@ -106,8 +106,6 @@ class Tiles:
         self.tiles: dict[AgentId, Tile] = {}
         self.roles: dict[str, Load] = {}
         self.frameworks: dict[str, Load] = {}
-        self.capacity: dict[str, Load] = {}
-        """`host_state` -> the resources of such hosts, and their number."""
         self._epoch = 0
         """Changes when a tile is removed, so that browsers get all tiles again."""
         self._version = 0
@@ -133,26 +131,19 @@ class Tiles:
         if before is not None:
             if before.loads == loads and before.row == row:
                 return
-            self._count(before, -1, before.row is not row)
+            self._count(before, -1)
         if row.state != "gone":
             self.tiles[row.agent_id] = tile = Tile(row, loads, version)
-            self._count(tile, 1, before is None or before.row is not row)
+            self._count(tile, 1)
             self._version = version
         elif before is not None:
             del self.tiles[row.agent_id]
             self._epoch = now_us
 
-    def _count(self, tile: Tile, sign: int, with_capacity: bool = True) -> None:
+    def _count(self, tile: Tile, sign: int) -> None:
         for (framework_id, role), load in tile.loads.items():
             add(self.roles, role, load, sign)
             add(self.frameworks, framework_id, load, sign)
-        if with_capacity:
-            add(self.capacity, host_state(tile.row), [*load_of(tile.row.info.resources)[:3], 1], sign)
-
-    def connected_capacity(self) -> Load:
-        """The resources of the hosts that are not unreachable, and their number."""
-        loads = [load for state, load in self.capacity.items() if state != "unreachable"]
-        return [sum(load[index] for load in loads) for index in range(4)]
 
     def cursor(self, visibility: Visibility) -> str:
         """Names the present tiles as `visibility` shows them."""
@@ -204,7 +195,7 @@ def _encoded(tile: Tile, visibility: Visibility) -> Any:
         sum(load[3] for load in roles.values()),
         [(role, *amounts(load)) for role, load in sorted(roles.items())],
     )
-    if not visibility.key:
+    if visibility.sees_all:
         tile.encoded[visibility.key] = msgspec.Raw(msgspec.json.encode(row))
     return row
 

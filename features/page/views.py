@@ -5,35 +5,33 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from functools import partial
-from heapq import nlargest
-from itertools import chain, islice
+from collections import Counter
+from collections.abc import Callable, Iterable
+from heapq import nlargest, nsmallest
+from itertools import batched, chain
 from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
 from mesos_actor.actors.actor import SECOND_US
-from mesos_actor.actors.constraints import Constraint, count_allowed, count_by_value, parse_constraint, site_of
 from mesos_actor.actors.master_parts.access.visibility import restricted_agent
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
+from mesos_actor.features.history.job_filter import MAX_VALUES
 from mesos_actor.features.jobs import summary as jobs
-from mesos_actor.features.page.lookups import FAILURES, tasks_of
+from mesos_actor.features.page.filters import MAX_WORDS, has_words, matching_tasks, parse_job_filter, state_of
+from mesos_actor.features.page.lookups import FAILURES, is_named, mirror_job, tasks_of
 from mesos_actor.features.page.polls import STALE_US
 from mesos_actor.features.page.scene import MAX_ROWS, FollowedTask, Parts, Query, Scene, limit_of, number
 from mesos_actor.features.page.stories import Event, Story, stories
 from mesos_actor.features.page.tiles import KINDS, Load, Tile, add, amounts, by_role, host_state, load_of
-from mesos_actor.features.page.visibility import OTHERS, Visibility
-from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, node_of
-from mesos_actor.protocol.messages.jobs import KIND_LABEL, Pending
+from mesos_actor.features.page.visibility import Visibility
+from mesos_actor.protocol.ids import AgentId, FrameworkId, id_number, node_of
+from mesos_actor.protocol.messages.history import ENDED_JOBS
+from mesos_actor.protocol.messages.jobs import KIND_LABEL
 from mesos_actor.protocol.messages.jobs import KINDS as JOB_KINDS
-from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.messages.watching import TaskRow
-from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
-from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.protocol.validation.quotas import lineage
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.protocol.task_state import TERMINAL
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows import JsonObject
@@ -44,17 +42,8 @@ if TYPE_CHECKING:
 
 MAX_MESSAGE_CHARS = 300
 """Limit on a task's message in a list."""
-MAX_WORDS = 8
-"""The most words of a filter that are applied."""
 MAX_FAILED_FIRST = 5
 """The number of newest failed tasks that a list shows before the running ones."""
-
-Test = Callable[[TaskRow], bool]
-
-
-def state_of(task: TaskRow) -> str:
-    """The task's state in a word. A running task that fails its checks is `unhealthy`."""
-    return "unhealthy" if task.healthy is False and task.state is TaskState.RUNNING else task.state.lower()
 
 
 def kind_of(framework: MirroredFramework) -> str:
@@ -97,40 +86,9 @@ def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> JsonObject:
     return {"total": len(tasks), "rows": [task_row(scene.visibility, task) for task in list(shown.values())[:limit]]}
 
 
-def matching(scene: Scene, text: str) -> list[TaskRow]:
-    """Return the visible tasks that match all words of a filter: `state:`, `host:`, `role:`, `job:` (or `of:`) and
-    `has:` (a resource) with a value, or a part of the task's id, framework, role or host."""
-    found = [task for framework in scene.visibility.frameworks() for task in tasks_of(framework)]
-    scene.scanned += len(found) // 4
-    for word in text.lower().split()[:MAX_WORDS]:
-        scene.scanned += len(found) + len(scene.visibility.state.frameworks) + len(scene.visibility.state.agents) // 4
-        found = list(filter(_test(scene.visibility, word), found))
-    return found
-
-
-def _test(visibility: Visibility, word: str) -> Test:
-    name, _, value = word.partition(":")
-    names = {framework.row.framework_id: framework.row.info.name.lower() for framework in visibility.frameworks()}
-    hosts = {agent_id: agent.row.info.hostname.lower() for agent_id, agent in visibility.state.agents.items()}
-    if name == "state":
-        return lambda task: state_of(task).startswith(value)
-    if name == "host":
-        return lambda task: hosts.get(task.agent_id) == value
-    if name == "role":
-        return lambda task: task.role.lower().startswith(value)
-    if name in ("job", "of"):
-        return lambda task: value in (names[task.framework_id], task.framework_id, str(id_number(task.framework_id)))
-    if name == "has":
-        return lambda task: task.state not in TERMINAL and task.resources.scalar(value) > 0
-    named = {key for key, text in chain(names.items(), hosts.items()) if word in text}
-    return lambda task: (
-        task.framework_id in named or task.agent_id in named or word in task.task_id.lower() or word in task.role
-    )
-
-
 def tasks(scene: Scene, query: Query) -> Parts:
     """The tasks that match the filter `q`."""
-    return {"view": {"tasks": task_list(scene, matching(scene, query.get("q", "")), limit_of(query))}}
+    return {"view": {"tasks": task_list(scene, matching_tasks(scene, query.get("q", "")), limit_of(query))}}
 
 
 def task(scene: Scene, query: Query) -> Parts:
@@ -155,174 +113,7 @@ def task(scene: Scene, query: Query) -> Parts:
     return {"view": {"task": row}}
 
 
-# -- the funnel of a waiting task: the hosts that are left after each requirement --------------------------------------
-
-COMMON = ("cpus", "mem", "disk")
-"""The resources that every host has. They are tested after the rarer ones when a view explains why a task waits."""
-OTHER_TEAMS = "other teams"
-"""The name under which the resources of hidden frameworks are shown."""
-MAX_HOLDERS = 3
-"""The most holders of a resource that a view names."""
-ROWS_PER_HOST = 5
-"""The cost of testing one host against one requirement, in scanned rows."""
-MAX_SCANNED = 300_000
-"""The number of scanned rows after which a view tests no further constraint. A job can have hundreds of constraints."""
-
-
-class _HostSieve:
-    """The hosts that meet all requirements so far, and how many were left after each."""
-
-    def __init__(self, scene: Scene) -> None:
-        self._scene = scene
-        self.hosts = [agent for agent in scene.visibility.state.agents.values() if agent.row.state != "gone"]
-        self.steps = [("hosts in all", len(self.hosts))]
-
-    def narrow(self, words: str, passes: Callable[[MirroredAgent], bool], always: bool = True) -> bool:
-        """Apply a requirement. Returns whether it has removed the last hosts."""
-        before = len(self.hosts)
-        self._scene.scanned += ROWS_PER_HOST * before
-        self.hosts = [agent for agent in self.hosts if passes(agent)]
-        if before and (always or len(self.hosts) < before):
-            self.steps.append((words, len(self.hosts)))
-        return before > 0 and not self.hosts
-
-
-def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pending) -> JsonObject:
-    """Return `steps` as `[words, hosts left]`, the `answer` in a sentence, the `resource` that is short if any, and in
-    `among` the numbers of the hosts that could run the task if they were empty."""
-    sieve = _HostSieve(scene)
-    answer = "" if sieve.hosts else "The cluster has no hosts."
-    wanted = pending.resources.scalars()
-
-    if sieve.narrow("take new tasks", lambda agent: agent.row.state == "active" and agent.row.ready):
-        answer = "No host takes new tasks: all are away, cordoned or unhealthy."
-    for text, constraint, counts in _constraints(scene, framework, pending):
-        if scene.scanned > MAX_SCANNED:
-            sieve.steps.append(("are not tested against the other constraints", len(sieve.hosts)))
-            break
-        if sieve.narrow(f"meet {text}", partial(_meets, constraint, counts)):
-            answer = f"No host meets the constraint {text}. Change it, or add such a host."
-
-    for name, amount in wanted.items():
-        largest = max((_capacity(agent, role).get(name, 0) for agent in sieve.hosts), default=0)
-        if sieve.narrow(f"have {_words(name, amount)}", partial(_has, _capacity, role, name, amount), always=False):
-            answer = f"No such host has {_words(name, amount)}, even when empty. The most is {_words(name, largest)}."
-    among = [id_number(agent.row.agent_id) for agent in sieve.hosts]
-
-    scarce = ""
-    # GPUs and custom resources come first: a host that lacks them often lacks CPUs too, but more CPUs would not help.
-    for name, amount in sorted(wanted.items(), key=lambda item: item[0] in COMMON):
-        closest = max(sieve.hosts, key=lambda agent: _free(agent, role).get(name, 0), default=None)
-        if sieve.narrow(f"have {_words(name, amount)} free", partial(_has, _free, role, name, amount)) and closest:
-            answer = _closest(scene, closest, name, amount, _free(closest, role).get(name, 0))
-            scarce = name
-
-    if sieve.hosts and (limit := _exceeded_limit(scene, role, wanted)):
-        sieve.steps.append(("are within the quota", 0))
-        answer = limit
-    answer = (
-        answer
-        or "Hosts have free capacity. They may be promised to others, kept for a quota, withheld, or lack a port."
-    )
-    found = {"steps": sieve.steps, "answer": answer, "among": among, "resource": scarce}
-    return {"name": pending.name, "count": pending.count, **found}
-
-
-def _words(name: str, milli: int) -> str:
-    amount = milli / MILLI
-    if name not in ("mem", "disk"):
-        return f"{amount:g} {name}"
-    return f"{amount / 1024:.3g} GiB {name}" if amount >= 1024 else f"{amount:g} MiB {name}"
-
-
-def _offer(agent: MirroredAgent) -> Offer:
-    """An empty offer of the agent, which is what constraints are tested against."""
-    row = agent.row
-    info = agent.row.info
-    return Offer(
-        OfferId(""),
-        row.agent_id,
-        info.hostname,
-        Role("*"),
-        Resources(),
-        info.attributes,
-        isolation=info.isolation,
-        release=str(info.release),
-    )
-
-
-def _meets(constraint: Constraint, counts: Counter[str], agent: MirroredAgent) -> bool:
-    site = site_of(_offer(agent))
-    return constraint.holds_at(site) and (not constraint.is_relation or count_allowed(constraint, site, counts) > 0)
-
-
-def _constraints(
-    scene: Scene, framework: MirroredFramework, pending: Pending
-) -> Iterator[tuple[str, Constraint, Counter[str]]]:
-    """Yield each constraint with the counts of the tasks to which it relates."""
-    agents = scene.visibility.state.agents
-    is_batch = kind_of(framework) == "batch"
-    for text in pending.constraints:
-        try:
-            constraint = parse_constraint(text)
-        except InvalidInput:
-            continue  # written by a later release; the last answer refers to `why`
-        peers = []
-        for task in framework.tasks.values() if constraint.is_relation else ():
-            scene.scanned += ROWS_PER_HOST
-            if task.agent_id in agents and (not is_batch or task.task_id.startswith(f"{pending.name}.")):
-                peers.append(site_of(_offer(agents[task.agent_id])))
-        yield text, constraint, count_by_value(constraint, peers)
-
-
-def _has(
-    amounts: Callable[[MirroredAgent, str], dict[str, int]], role: str, name: str, least: int, agent: MirroredAgent
-) -> bool:
-    return amounts(agent, role).get(name, 0) >= least
-
-
-def _capacity(agent: MirroredAgent, role: str) -> dict[str, int]:
-    known = agent.described.get("page-capacity")
-    if known is None or known[0] != role:
-        known = agent.described["page-capacity"] = (role, agent.row.total.for_role(role).scalars())
-    return dict(known[1])
-
-
-def _free(agent: MirroredAgent, role: str) -> dict[str, int]:
-    known = agent.made.get("page-free")
-    if known is None or known[0] != role:
-        used = (agent.usage.used if agent.usage else total(agent.allocated().values())).for_role(role).scalars()
-        free = {name: amount - used.get(name, 0) for name, amount in _capacity(agent, role).items()}
-        known = agent.made["page-free"] = (role, free)
-    return dict(known[1])
-
-
-def _closest(scene: Scene, agent: MirroredAgent, name: str, wanted: int, free: int) -> str:
-    visibility = scene.visibility
-    held = dict[str, int]()
-    for task in agent.tasks.values():
-        holder = visibility.name_of(task.framework_id) if visibility.sees(task.framework_id) else OTHER_TEAMS
-        held[holder] = held.get(holder, 0) + task.resources.scalar(name)
-    if agent.usage is not None:
-        held[OTHER_TEAMS] = max(0, agent.usage.used.scalar(name) - total(agent.allocated().values()).scalar(name))
-    largest = sorted(filter(held.get, held), key=lambda holder: -held[holder])[:MAX_HOLDERS]
-    holders = ", ".join(f"{holder} ({_words(name, held[holder])})" for holder in largest)
-    host = agent.row.info.hostname
-    text = f"No suitable host has {_words(name, wanted)} free. {host} comes closest, with {_words(name, free)}."
-    return f"{text} It is used by {holders}." if holders else text
-
-
-def _exceeded_limit(scene: Scene, role: str, wanted: dict[str, int]) -> str:
-    for name, quota in scene.visibility.state.quotas.items():
-        if name not in lineage(role):
-            continue
-        loads = [load for other, load in scene.tiles.roles.items() if name in lineage(other)]
-        for kind, limit in quota.limits.items():
-            used = sum(load[KINDS.index(kind)] for load in loads) if kind in KINDS else 0
-            if kind in wanted and used + wanted[kind] > limit:
-                return f"The role {name} is limited to {_words(kind, limit)}, and uses {_words(kind, used)}."
-    return ""
-
+# -- the summary and the overview -------------------------------------------------------------------------------------
 
 MAX_PROBLEMS = 100
 """The most problems that a page shows."""
@@ -330,6 +121,8 @@ MAX_ROLES = 500
 """The most roles that a page shows."""
 MAX_STORIES = 12
 """The most stories in a view that is not about events."""
+MAX_HOLDERS = 12
+"""The most holders of a resource that a view names."""
 FEW_HOSTS = 4
 """The most hosts of a cluster whose overview shows jobs, the active ones first, in place of the map."""
 MAX_JOBS = 50
@@ -348,18 +141,16 @@ _NOTHING: Load = [0, 0, 0, 0]
 def summary(scene: Scene) -> Parts:
     """What every page shows: the problems, the leader, and the use by role."""
     master = scene.visibility.state.master
-    polls = scene.polls
-    problems = list(scene.visible(polls.problems))
+    problems = scene.finder.follow("problems")
     roles = sorted(by_role(scene.tiles.roles.items(), scene.visibility).items(), key=lambda pair: pair[1], reverse=True)
     row = {
         "cluster_id": master and master.cluster_id,
         "leader": master and node_of(master.address).removeprefix("tcp://"),
-        "problems": problems[:MAX_PROBLEMS] if polls.is_fresh(scene.now_us) else None,
-        "failing_hosts": [id_number(problem["agent_id"]) for problem in problems if problem["kind"] in _FAILING],
-        "problem_count": len(problems),
-        "capacity": amounts(scene.tiles.connected_capacity()),
-        "used": amounts([sum(load[index] for _, load in roles) for index in range(len(KINDS))]),
-        "tasks": sum(load[3] for _, load in roles),
+        "problems": problems and problems[:MAX_PROBLEMS],
+        "failing_hosts": [id_number(problem["agent_id"]) for problem in problems or () if problem["kind"] in _FAILING],
+        "problem_count": len(problems or ()),
+        "capacity": [scene.polls.resources.get(name, 0) for name in KINDS],
+        "used": [scene.polls.used.get(name, 0) for name in KINDS],
         "roles": {role: amounts(load) for role, load in roles[:MAX_ROLES]},
     }
     return {"summary": row}
@@ -375,7 +166,7 @@ def overview(scene: Scene, query: Query) -> Parts:
     """The latest stories and the use over time. A small cluster also has its routine, its `jobs`, and in `shares` what
     each job holds of each host."""
     is_small = len(scene.tiles.tiles) <= FEW_HOSTS
-    view: JsonObject = {"stories": _stories(scene, lambda story: is_small or not story.is_routine, MAX_STORIES)}
+    view: JsonObject = _stories(scene, lambda story: is_small or not story.is_routine, MAX_STORIES)
     if is_small:
         visibility = scene.visibility
         found = sorted(
@@ -407,31 +198,17 @@ def _shares(visibility: Visibility, tile: Tile) -> JsonObject:
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
-def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id: str = "") -> list[list[JsonObject]]:
-    """The steps of the latest wanted stories, by their beginning. With `agent_id`, other hosts' events are left out."""
+def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id: str = "") -> JsonObject:
+    """Return as `stories` the steps of the latest wanted ones, by their beginning, and the `story_count` of all. With
+    `agent_id`, other hosts' events are left out."""
     scene.scanned += ROWS_PER_EVENT * len(scene.polls.events)
-    known = (
-        event for event in scene.visible(scene.polls.events) if not agent_id or event["agent_id"] in ("", agent_id)
-    )
-    chosen = sorted(islice(filter(wanted, stories(known)), limit), key=lambda story: -story.events[0]["time_us"])
-    return [[_step(scene, step) for step in story.steps.values()] for story in chosen]
+    known = (event for event in scene.events() if not agent_id or event["agent_id"] in ("", agent_id))
+    found = list(filter(wanted, stories(known)))
+    chosen = sorted(found[:limit], key=lambda story: -story.events[0]["time_us"])
+    return {"stories": [story.describe(scene.visibility.name_of) for story in chosen], "story_count": len(found)}
 
 
-def _step(scene: Scene, same: list[Event]) -> JsonObject:
-    shown = same[-1] if same[0]["task_id"] else same[0]  # the newest task is the one whose output is wanted
-    has_several_causes = shown["task_id"] and any(event["cause"] != shown["cause"] for event in same)
-    return shown | {
-        "framework": shown["framework_id"] and scene.visibility.name_of(shown["framework_id"]),
-        "count": len(same),
-        "cause": "" if has_several_causes else shown["cause"],
-        "hosts": len({event["agent_id"] for event in same}),
-        "frameworks": len({event["framework_id"] for event in same}),
-        "time_us": same[0]["time_us"],
-        "last_us": same[-1]["time_us"],
-    }
-
-
-def _about(scene: Scene, field: str, value: str) -> list[list[JsonObject]]:
+def _about(scene: Scene, field: str, value: str) -> JsonObject:
     def concerns(story: Story) -> bool:
         return any(event[field] == value for event in story.events)
 
@@ -439,43 +216,57 @@ def _about(scene: Scene, field: str, value: str) -> list[list[JsonObject]]:
 
 
 def events(scene: Scene, query: Query) -> Parts:
-    """The stories with an event that has all words of `q` and is near the time `at_s`. `all` adds the routine."""
-    words = query.get("q", "").lower().split()
+    """The stories near the time `at_s` with an event that has all words of `q`, in the text that the list shows or in
+    its own fields. `all` adds the routine."""
+    words = query.get("q", "").casefold().split()[:MAX_WORDS]
     at_us = number(query, "at_s", 0, 1 << 40) * SECOND_US
+    name_of = scene.visibility.name_of
+    scene.scanned += ROWS_PER_EVENT * len(scene.polls.events) if words else 0
 
-    def matches(event: Event) -> bool:
+    def matches(event: Event, shown: str) -> bool:
         if at_us and abs(event["time_us"] - at_us) > AROUND_US:
             return False
-        fields = (event["kind"], event["hostname"], event["task_id"], event["cause"])
-        text = " ".join((*fields, scene.visibility.name_of(event["framework_id"]))).lower()
-        return all(word in text for word in words)
+        job = event["framework_id"] and name_of(event["framework_id"])
+        searched = " ".join((shown, event["kind"], event["hostname"], event["task_id"], event["cause"], job)).casefold()
+        return all(word in searched for word in words)
 
     def wanted(story: Story) -> bool:
-        return bool(query.get("all") or words or at_us or not story.is_routine) and any(map(matches, story.events))
+        if not (words or at_us):
+            return bool(query.get("all")) or not story.is_routine
+        steps = zip(story.steps.values(), story.describe(name_of), strict=True)
+        return any(matches(event, step["text"]) for same, step in steps for event in same)
 
     oldest_us = scene.polls.events[0]["time_us"] if scene.polls.events else 0
-    return {"view": {"stories": _stories(scene, wanted, limit_of(query)), "oldest_us": oldest_us}}
+    return {"view": _stories(scene, wanted, limit_of(query)) | {"oldest_us": oldest_us}}
 
 
 # -- frameworks -------------------------------------------------------------------------------------------------------
 
 
-def framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
+def _standing(scene: Scene, framework: MirroredFramework) -> JobStanding:
     row = framework.row
-    load = scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING)
     job: JobStanding = {
         "framework_id": row.framework_id,
         "principal": row.info.principal,
         "state": "removed" if row.unregistered_us else "active",
         "labels": row.info.labels,
         "outcome": row.outcome,
-        "tasks": load[3],
+        "tasks": scene.tiles.frameworks.get(row.framework_id, _NOTHING)[3],
     }
     if row.progress:
         job["progress"] = row.progress.counts()
+    return job
+
+
+def framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
+    row = framework.row
+    load = scene.tiles.frameworks.get(row.framework_id, _NOTHING)
+    job = _standing(scene, framework)
+    waiting = 0
+    if "progress" in job:
         waiting = jobs.count_waiting(job["progress"])
-    else:
-        waiting = sum(pending.count for _, pending in _pending(framework))
+    elif row.connected and not row.unregistered_us:
+        waiting = sum(demand.count for demand in row.demands if demand.role not in row.suppressed_roles)
 
     return {
         "id": row.framework_id,
@@ -501,27 +292,39 @@ def framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
     }
 
 
+def _job_list(scene: Scene, found: list[MirroredFramework]) -> Parts:
+    scene.scanned += 10 * len(scene.visibility.state.frameworks)
+    return {"view": {"frameworks": [framework_row(scene, job) for job in found[-MAX_ROWS:]], "total": len(found)}}
+
+
 def frameworks(scene: Scene, query: Query) -> Parts:
-    """The frameworks whose kind is among the words of `kinds`; without it, all."""
+    """The jobs that match the filter `q`, and whose kind is among the words of `kinds` if that is given. Of the ended
+    jobs, these are the recent ones and the cron jobs' last runs; `listings` has the others."""
     kinds = query.get("kinds", "").split()
-    found = [framework for framework in scene.visibility.frameworks() if not kinds or kind_of(framework) in kinds]
-    scene.scanned += 10 * len(found)
-    rows = [framework_row(scene, row) for row in found[-MAX_ROWS:]]
-    return {"view": {"frameworks": rows, "total": len(found)}}
+    selection, words = parse_job_filter(query.get("q", ""))
+    known = [(job, _standing(scene, job)) for job in scene.visibility.frameworks()]
+    found = [
+        job
+        for job, standing in known
+        if selection.has_live(standing) and not (jobs.has_ended(standing) and jobs.CRON_LABEL in standing["labels"])
+    ]
+
+    if selection.has_ended_jobs() and not kinds:
+        cron_ids = selection.cron_ids([standing for _, standing in known if not jobs.has_ended(standing)])
+        for ids in batched(cron_ids, MAX_VALUES):
+            runs = scene.finder.follow(ENDED_JOBS, cron_ids=",".join(ids), latest_runs="", **selection.match())
+            found += map(mirror_job, runs or ())
+    return _job_list(scene, [job for job in found if (not kinds or kind_of(job) in kinds) and has_words(job, words)])
 
 
-def _pending(framework: MirroredFramework) -> list[tuple[str, Pending]]:
-    row = framework.row
-    if row.unregistered_us or not row.connected or not row.info.roles:
-        return []
-    if row.progress is not None:
-        return [(row.info.roles[0], pending) for pending in row.progress.pending]
-    declared = (demand for demand in row.demands if demand.count and demand.role not in row.suppressed_roles)
-    return [(demand.role, Pending("", demand.count, demand.shape)) for demand in declared]
+def queue(scene: Scene, _query: Query) -> Parts:
+    """The jobs that are not in the queue yet, because they are held, or wait for a time or for another job."""
+    live = (job for job in scene.visibility.frameworks() if not job.row.unregistered_us)
+    return _job_list(scene, [job for job in live if job.row.progress and job.row.progress.paused])
 
 
 def framework(scene: Scene, query: Query) -> Parts:
-    """One framework: where it runs, why its tasks wait, its tasks and its events."""
+    """One framework: where it runs, its tasks and its events."""
     found = scene.finder.find_job(query.get("id", ""))
     if found is None:
         return {"view": {"framework": None, "obstacle": scene.finder.obstacle}}
@@ -539,14 +342,10 @@ def framework(scene: Scene, query: Query) -> Parts:
         scene.followed = FollowedTask(found.row.info, chosen)
     view = {
         "framework": framework_row(scene, found),
-        "funnels": [
-            funnel(scene, found, role, pending) for role, pending in _pending(found) if scene.scanned < MAX_SCANNED
-        ],
         "tasks": task_list(scene, list(tasks_of(found)), limit_of(query)),
-        "stories": _about(scene, "framework_id", framework_id),
         "task": chosen and task_row(scene.visibility, chosen),
     }
-    return {"view": view, "where": where}
+    return {"view": view | _about(scene, "framework_id", framework_id), "where": where}
 
 
 # -- hosts, roles, masters --------------------------------------------------------------------------------------------
@@ -590,72 +389,45 @@ def host(scene: Scene, query: Query) -> Parts:
         "cordon": row.cordon,
     }
     told = _about(scene, "agent_id", row.agent_id)
-    return {"view": {"host": described, "tasks": task_list(scene, tasks, limit_of(query)), "stories": told}}
+    return {"view": {"host": described, "tasks": task_list(scene, tasks, limit_of(query))} | told}
 
 
 def roles(scene: Scene, query: Query) -> Parts:
-    """The roles as a tree, each with the use of all roles below it, its weight, its quota and its largest holders."""
-    visibility = scene.visibility
-    state = scene.visibility.state
-    used: dict[str, Load] = {}
-    for role, load in scene.tiles.roles.items():
-        for name in {visibility.role(ancestor) for ancestor in lineage(role)} - {OTHERS} or {OTHERS}:
-            add(used, name, load)
+    """The largest visible holders of the `resource` and of the custom resources. The roles and quotas are read."""
     kind = KINDS.index(query["resource"]) if query.get("resource") in KINDS else 0
-    holders = [
-        (scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING), framework)
-        for framework in visibility.frameworks()
-    ]
-    holders = sorted((pair for pair in holders if pair[0][kind]), key=lambda pair: -pair[0][kind])
-    named = {name for role in (*state.weights, *state.quotas) for name in lineage(role) if visibility.role(name)}
-    rows = []
-    for name in sorted({*used, *named}, key=lambda name: (name == OTHERS, name.split("/")))[:MAX_ROLES]:
-        quota = state.quotas.get(Role(name))
-        load = used.get(name, _NOTHING)
-        limits = quota.limits if quota else {}
-        guarantees = quota.guarantees if quota else {}
-        rows.append(
-            {
-                "role": name,
-                "used": amounts(load),
-                "tasks": load[3],
-                "weight": state.weights.get(Role(name), MILLI) / MILLI,
-                "limits": {key: amount / MILLI for key, amount in limits.items()},
-                "guarantees": {key: amount / MILLI for key, amount in guarantees.items()},
-            }
-        )
-    scene.scanned += 10 * (len(holders) + len(used))
-    largest = [framework_row(scene, holder) for _, holder in holders[:MAX_STORIES]]
-    return {"view": {"roles": rows, "holders": largest, "custom": _custom(scene)}, "usage": _usage(scene, query)}
+    loads = scene.tiles.frameworks
+    holders = [job for job in scene.visibility.frameworks() if loads.get(job.row.framework_id, _NOTHING)[kind]]
+    scene.scanned += 10 * len(holders)
+    largest = nlargest(MAX_HOLDERS, holders, key=lambda job: loads[job.row.framework_id][kind])
+    view = {
+        "holders": [framework_row(scene, job) for job in largest],
+        "holder_count": len(holders),
+        "custom": _custom(scene),
+    }
+    return {"view": view, "usage": _usage(scene, query)}
 
 
 def _custom(scene: Scene) -> list[JsonObject]:
-    """The custom scalar resources of the active hosts, each with its largest holders among the visible frameworks."""
-    visibility = scene.visibility
-    capacity = Counter[str]()
-    held = defaultdict[str, Counter[FrameworkId]](Counter)
-    scene.scanned += len(visibility.state.agents)
-    for agent in visibility.state.agents.values():
-        found = [entry for entry in agent.row.total.entries if entry.scalar and entry.name not in _STANDARD]
-        if found and agent.row.state == "active":
-            scene.scanned += len(found) * len(agent.tasks)
-            for entry in found:
-                capacity[entry.name] += entry.scalar
-            for name in {entry.name for entry in found}:
-                for task in agent.tasks.values():
-                    held[name][task.framework_id] += 0 if task.state in TERMINAL else task.resources.scalar(name)
+    """The custom scalar resources with their totals from `status`, and their largest visible holders."""
+    held = {name: Counter[FrameworkId]() for name in sorted(scene.polls.resources) if name not in _STANDARD}
+    for job in scene.visibility.frameworks() if held else ():
+        scene.scanned += len(job.tasks)
+        for task in job.tasks.values():
+            for entry in task.resources.entries:
+                if entry.name in held and task.state not in TERMINAL:
+                    held[entry.name][task.framework_id] += entry.scalar
     return [
         {
             "name": name,
-            "capacity": capacity[name] / MILLI,
-            "used": held[name].total() / MILLI,
+            "capacity": scene.polls.resources[name],
+            "used": scene.polls.used.get(name, 0),
             "holders": [
-                {"id": holder, "name": visibility.name_of(holder), "amount": milli / MILLI}
-                for holder, milli in held[name].most_common()
-                if milli and visibility.sees(holder)
-            ][:MAX_STORIES],
+                {"id": holder, "name": scene.visibility.name_of(holder), "amount": milli / MILLI}
+                for holder, milli in holders.most_common(MAX_HOLDERS)
+            ],
+            "holder_count": len(holders),
         }
-        for name in sorted(capacity)[:MAX_ROLES]
+        for name, holders in held.items()
     ]
 
 
@@ -688,18 +460,19 @@ def masters(scene: Scene, _query: Query) -> Parts:
 
 def search(scene: Scene, query: Query) -> Parts:
     """The first frameworks and tasks that match `q`. The browser searches the hosts itself."""
-    text = query.get("q", "").strip().lower()
+    text = query.get("q", "").strip()
     named = [
-        framework
-        for framework in scene.visibility.frameworks()
-        if text in framework.row.info.name.lower() or text == framework.row.framework_id
+        job
+        for job in scene.visibility.frameworks()
+        if is_named(job, text) or text.casefold() in job.row.info.name.casefold()
     ]
-    named.sort(key=lambda framework: bool(framework.row.unregistered_us))
-    found = matching(scene, text)
-    tasks = sorted(found[-MAX_ROWS:], key=lambda task: (task.task_id.lower() != text, bool(task.place), -task.number))
+    named.sort(key=lambda job: (not is_named(job, text), bool(job.row.unregistered_us)))
+    found = matching_tasks(scene, text)
+    tasks = nsmallest(MAX_FOUND, found, key=lambda task: (task.task_id != text, bool(task.place), -task.number))
     view = {
         "frameworks": [framework_row(scene, framework) for framework in named[:MAX_FOUND]],
-        "tasks": {"total": len(found), "rows": [task_row(scene.visibility, task) for task in tasks[:MAX_FOUND]]},
+        "job_count": len(named),
+        "tasks": {"total": len(found), "rows": [task_row(scene.visibility, task) for task in tasks]},
     }
     return {"view": view}
 
@@ -709,6 +482,6 @@ def hosts(_scene: Scene, _query: Query) -> Parts:
     return {"view": {}}
 
 
-_ALL = (overview, frameworks, framework, tasks, task, hosts, host, roles, masters, events, search)
+_ALL = (overview, frameworks, framework, queue, tasks, task, hosts, host, roles, masters, events, search)
 VIEWS: dict[str, Callable[[Scene, Query], Parts]] = {view.__name__: view for view in _ALL}
 """The function of each view, by name."""

@@ -21,13 +21,15 @@ class Visibility:
     def __init__(self, state: MirroredState, principal: str) -> None:
         self.state = state
         self.principal = principal
-        self._sees_all = state.access.sees_all(principal)
-        self.key = "" if self._sees_all else f"{state.access.digest} {principal}"
-        """A cache key that is equal for all principals who see the same."""
+        self.sees_all = state.access.sees_all(principal)
+        self.key = ""
+        """A cache key that is equal for all principals who see the same. Only operators are told of some problems."""
+        if not state.access.has(principal, "all"):
+            self.key = "view" if self.sees_all else f"{state.access.digest} {principal}"
 
     def sees(self, framework_id: str) -> bool:
         """Whether the framework is visible. One that the mirror no longer has is visible to those who see all."""
-        if self._sees_all:
+        if self.sees_all:
             return framework_id != HIDDEN
         known = self.state.frameworks.get(FrameworkId(framework_id))
         return known is not None and self.state.access.may_see(self.principal, known.row.info)
@@ -42,7 +44,7 @@ class Visibility:
 
     def role(self, role: str) -> str:
         """Return `role` if it is visible, and otherwise OTHERS."""
-        return role if self._sees_all or self.state.access.may_see_role(self.principal, role) else OTHERS
+        return role if self.sees_all or self.state.access.may_see_role(self.principal, role) else OTHERS
 
     def name_of(self, framework_id: str) -> str:
         """The name of a visible framework; its number if the mirror no longer has it."""

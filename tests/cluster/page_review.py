@@ -29,7 +29,7 @@ QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {
         ("li:has-text('payments keeps failing') >> text=Show its output",),
         "password authentication failed",
     ),
-    "Why does ranking lack instances?": (("text=/ranking has/",), "comes closest"),
+    "Why does ranking lack instances?": (("text=/ranking has/",), "holds"),
     "Who holds the GPUs?": (("nav >> text=Roles", "button:text('GPUs')"), "speech-training\t176"),
     "What changed a moment ago?": (("nav >> text=Events", ("[type=time]", NOW)), "from 300 to 320 instances"),
     "Which host is broken, and how?": (
@@ -37,7 +37,7 @@ QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {
         "Stale file handle",
     ),
     "How far is the batch encode?": (("nav >> text=Jobs",), " of 400"),
-    "Why does nightly-etl not get more?": (("nav >> text=Jobs", "text=nightly-etl"), "data is limited to 3600 cpus"),
+    "Why does nightly-etl not get more?": (("nav >> text=Jobs", "text=nightly-etl"), "of its limit of 3600"),
     "Who leads, and are the masters well?": (("nav >> text=Masters",), "2 of 3 masters answering"),
     "What does cart print now?": ((("#search", "cart.0"), "#found >> text=cart.0.1"), "GET /cart/"),
     "Why is host200 out of service?": ((("#search", "host200"), "#found b:text('host200')"), "new memory"),

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -19,21 +20,25 @@ import msgspec
 
 from mesos_actor.features.curves.shell.reading import choose_drawn, read_curves
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
-from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, latest_run
-from mesos_actor.features.job_client.shell.finding.report import ReadRights, read_report
+from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, latest_run, without_skipped
+from mesos_actor.features.job_client.shell.finding.report import ReadRights, read_batch_logs, read_report
 from mesos_actor.features.job_client.shell.finding.tasks import JobTarget, tasks_of_attempt
+from mesos_actor.features.jobs.report.instances import newest_instances
 from mesos_actor.features.page.budget import Budget
 from mesos_actor.features.page.lookups import info_of, on_behalf
 from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.curves import Curve
-from mesos_actor.protocol.errors import MesosActorError, NotFound
+from mesos_actor.protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from mesos_actor.protocol.ids import Address, OperationId, Principal, Role
 from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Instruct, OnBehalf
 from mesos_actor.protocol.messages.history import QueryHistory
 from mesos_actor.protocol.messages.jobs import ReadJob
 from mesos_actor.protocol.messages.page import ReadReport
 from mesos_actor.protocol.messages.questions import OperationResult, Query
+from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.ports import Outlet
+from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.client import Client
 from mesos_actor.transport.key_ring import KeyRing
@@ -67,6 +72,15 @@ class _DrawnTask(msgspec.Struct):
     curve: Curve
 
 
+class _Rerun(msgspec.Struct):
+    """Instances of one group that the later job `number` has run again, and how they stand there."""
+
+    number: int
+    group: str
+    indexes: ranges.Ranges
+    state: str
+
+
 class _Outcome(NamedTuple):
     answer: OperationResult
     cpu_us: int
@@ -85,6 +99,8 @@ class _ViewersClient(Client):
             raise MesosActorError("The server of the page is stopping.")
         if isinstance(message, Query | QueryHistory | ReadJob):
             message = on_behalf(self._viewer, message)
+        elif isinstance(message, Instruct) and self._viewer not in TRUSTED:  # a service's definition is not for all
+            message = OnBehalf(operation_id, Principal(self._viewer), "", message)
         return await super().ask(to, message, operation_id, timeout_s)
 
 
@@ -165,7 +181,8 @@ class ReportPort:
             job = await latest_run(client, jobs[0])
             report = await read_report(client, job, rights)
             drawn = await _read_drawn(client, job, rights)
-        return msgspec.json.encode({"report": report, "heading": report.heading(), "drawn": drawn})
+            reruns = await _read_reruns(client, job) if job["number"] < report.number else []
+        return msgspec.json.encode({"report": report, "heading": report.heading(), "drawn": drawn, "reruns": reruns})
 
     def close(self) -> None:
         self._closed.set()
@@ -176,6 +193,19 @@ class ReportPort:
 
 def _failure(request: ReadReport, text: str) -> OperationResult:
     return OperationResult(request.operation_id, ok=False, text=text)
+
+
+async def _read_reruns(client: Client, job: JobRow) -> list[_Rerun]:
+    try:
+        logs = await read_batch_logs(client, without_skipped(await attempts_of(client, job)))
+    except (InvalidInput, Unavailable):  # a note in the report says so
+        return []
+
+    found = defaultdict[tuple[int, str, str], list[tuple[int, int]]](list)
+    for part in newest_instances(logs):
+        if part.job["number"] > job["number"]:
+            found[part.job["number"], part.group.name, part.state] += ((index, index) for index in part.indexes)
+    return [_Rerun(number, group, ranges.canonical(spans), state) for (number, group, state), spans in found.items()]
 
 
 async def _read_drawn(client: Client, job: JobRow, rights: ReadRights) -> list[_DrawnTask]:

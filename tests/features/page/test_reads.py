@@ -60,7 +60,7 @@ def test_others_read_only_what_their_rights_allow() -> None:
     bench = Bench()
     private = ("definition", "actors", "launch", "files", "file")
 
-    assert [bench.read("bob", what) for what in (*private, "addresses", "usage")] == [404] * 6 + [[]]
+    assert [bench.read("bob", what) for what in (*private, "addresses", "dependents", "usage")] == [404] * 7 + [[]]
     assert [bench.read("eve", what) for what in private] == [403] * 5
     assert len(bench.read("eve", "addresses")) == 1
     assert len(bench.read("eve", "usage")) == 2
@@ -101,8 +101,24 @@ def test_the_queue_shows_another_teams_jobs_without_their_names(key: str) -> Non
     own = submit(bench.sim, "batch", {"name": "his", "role": "ads", "task": [task]}, "bob")
     bench.sim.run(1)
 
-    assert [(row["name"], row["place"], row["length"]) for row in bench.read("bob", "queue")] == [("his", 1, 2)]
-    assert bench.read("bob", "place", id=own) == bench.read("bob", "queue")
+    assert [(row["name"], row["place"], row["length"]) for row in bench.read("bob", "queue")["rows"]] == [("his", 1, 2)]
+    assert bench.read("bob", "place", id=own) == bench.read("bob", "queue")["rows"]
     assert bench.read("bob", "place") == 404
-    assert [(bar["name"], bar["share"]) for bar in bench.read("bob", "timeline")[0]["bars"]] == [("", 0.25)] * 2
-    assert [(row["role"], row["principal"]) for row in bench.read("bob", "shares")] == [("ads", ""), ("ads", "bob")]
+    assert [(bar["name"], bar["share"]) for bar in bench.read("bob", "timeline")["rows"][0]["bars"]] == [("", 0.25)] * 2
+    assert [(row["role"], row["principal"]) for row in bench.read("bob", "shares")["rows"]] == [
+        ("ads", ""),
+        ("ads", "bob"),
+    ]
+
+
+@pytest.mark.parametrize("key", ["", "bob"], ids=["gateway", "own process"])
+def test_a_wait_and_a_host_are_explained_without_another_teams_names(key: str) -> None:
+    bench = Bench(key)
+    own = submit(bench.sim, "batch", {"name": "his", "task": [{"name": "t", "command": ["work"], "cpus": 3}]}, "bob")
+    bench.sim.run(3)
+
+    (reason,) = bench.read("bob", "why", id=own, host="")["reasons"]
+    assert "another team holds cpus:1" in reason
+    assert "shop" not in reason
+    assert [row["kind"] for row in bench.read("bob", "why")] == ["host"]
+    assert "shop" not in str(bench.read("bob", "why"))

@@ -88,11 +88,11 @@ def look_at_everything(key: str) -> tuple[SimCluster, SimPage]:
 @pytest.mark.slow
 @pytest.mark.parametrize("key", ["", "ann"], ids=["gateway", "own process"])
 def test_another_team_is_only_a_share_of_the_hosts(key: str) -> None:
-    sim, page = look_at_everything(key)
+    _, page = look_at_everything(key)
 
-    assert b"shop.0.1" in page.received and b"other teams" in page.received
+    assert b"shop.0.1" in page.received
     assert b'"ads"' not in page.received and b"ledger" not in page.received
-    assert [row["role"] for row in view(sim, page, view="roles")["roles"]] == ["web", ""]
+    assert set(page.parts["summary"]["roles"]) == {"web", ""}
 
 
 def with_nameless_tasks(whole: Changes, *more: Any) -> Changes:
@@ -188,49 +188,23 @@ def test_custom_resources_name_only_the_holders_that_the_viewer_may_see() -> Non
     mine, others = (view(sim, SimPage(server, who, view="hosts"), view="roles")["custom"] for who in ("bob", "ann"))
 
     fpga = {"name": "fpga", "capacity": 4, "used": 3}
-    assert mine == [fpga | {"holders": [{"id": holder, "name": "secret-plan", "amount": 3}]}]
-    assert others == [fpga | {"holders": []}]
+    assert mine == [fpga | {"holders": [{"id": holder, "name": "secret-plan", "amount": 3}], "holder_count": 1}]
+    assert others == [fpga | {"holders": [], "holder_count": 0}]
 
 
-def test_the_funnel_names_the_rare_resource_when_cpus_are_short_too() -> None:
-    sim = cluster(1)
-    sim.add_agent("cpus:1;mem:1024;gpus:1")
-    submit(sim, "service", SHOP | {"cpus": 1, "gpus": 1, "instances": 2})
-    sim.run(8)
+def test_long_lists_say_how_much_they_leave_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(views, "MAX_HOLDERS", 2)
+    sim = cluster(1, resources="cpus:4;mem:1024;fpga:4")
+    for name in "abc":
+        submit(sim, "service", SHOP | {"name": name, "instances": 1, "custom_resources": {"fpga": 1}})
+    sim.run(3)
     page = SimPage(page_server(sim, "gateway"), "cluster", view="hosts")
+    sim.run(1)
+    roles = view(sim, page, view="roles")
+    events = view(sim, page, view="events", q="was submitted", limit="2")
 
-    assert view(sim, page, view="framework", id="shop")["funnels"][0]["answer"].startswith(
-        "No suitable host has 1 gpus free."
-    )
-
-
-def test_the_funnel_ends_at_the_requirement_that_no_host_meets() -> None:
-    sim = cluster(2, attributes={"rack": "r1"})
-    sim.add_agent("cpus:8;mem:1024", {"rack": "r2"})
-    submit(sim, "service", SHOP | {"cpus": 3, "constraints": ["rack==r1"]})
-    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("small"), limits={"cpus": 500}),)), "cluster")
-    wishes: dict[str, dict[str, Any]] = {
-        "full": {"cpus": 2, "constraints": ["rack==r1"]},
-        "nowhere": {"constraints": ["rack==r9"]},
-        "huge": {"cpus": 9},
-        "alone": {"cpus": 0.1, "instances": 4, "constraints": ["hostname:UNIQUE"]},
-        "limited": {"role": "small"},
-    }
-    sim.run(2)
-    for name, wish in wishes.items():
-        submit(sim, "service", SHOP | {"name": name, "instances": 1} | wish)
-    sim.run(8)
-    page = SimPage(page_server(sim, "gateway"), "cluster", view="hosts")
-    funnels = {name: view(sim, page, view="framework", id=name)["funnels"][0] for name in wishes}
-
-    assert funnels["full"]["steps"][2:] == [["meet rack==r1", 2], ["have 2 cpus free", 0]]
-    assert "comes closest, with 0.9 cpus. It is used by shop (3 cpus), alone (0.1 cpus)." in funnels["full"]["answer"]
-    assert {name: one["steps"][-1] for name, one in funnels.items() if name != "full"} == {
-        "nowhere": ["meet rack==r9", 0],
-        "huge": ["have 9 cpus", 0],
-        "alone": ["meet hostname:UNIQUE", 0],
-        "limited": ["are within the quota", 0],
-    }
+    assert [(len(one["holders"]), one["holder_count"]) for one in (roles, *roles["custom"])] == [(2, 3), (2, 3)]
+    assert (len(events["stories"]), events["story_count"]) == (2, 3)
 
 
 def test_events_stand_under_their_cause() -> None:

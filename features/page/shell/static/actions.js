@@ -45,7 +45,9 @@ function ofFramework(f) {
   if (f.ended) return [];
   if (f.progress && f.connected && ["service", "cron"].includes(f.kind)) return (f.kind === "cron" ? ofCronJob : ofService)(f);
   const label = "Cancel";
-  const effect = `This kills ${plural(f.tasks, "task")}, and no more start. It cannot be undone.`;
+  const ends = f.tasks ? `This kills ${plural(f.tasks, "task")}, and no more start.` : "None of its tasks runs, and none will start.";
+  const waiting = f.dependents.map((one) => `${one.name} (${one.number})`).join(", ");
+  const effect = `${ends} ${waiting && `It is awaited by ${waiting}: a job that needs its success will not run.`} It cannot be undone.`;
   return [{ label, question: `${label} ${f.name}?`, effect, body: { do: "teardown", id: f.id }, words: () => ["cancel", `${f.number}`], typed: f.kind === "batch" ? "" : f.name }];
 }
 

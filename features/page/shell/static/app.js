@@ -19,7 +19,7 @@ import * as work from "./work.js";
 const PAGES = {
   "": ["Overview", "o", cluster.overview, { view: "overview" }],
   jobs: ["Jobs", "j", work.jobs, { view: "frameworks" }],
-  queue: ["Queue", "q", queue, { view: "hosts" }],
+  queue: ["Queue", "q", queue, { view: "queue" }],
   tasks: ["Tasks", "t", tasks, { view: "tasks" }],
   actors: ["Actors", "a", work.actors, { view: "frameworks", kinds: "actors" }],
   hosts: ["Hosts", "h", cluster.hosts, { view: "hosts" }],
@@ -30,7 +30,7 @@ const PAGES = {
 /** Other first parts that lead to the jobs. */
 const KINDS_OF_JOBS = ["services", "batches", "frameworks"];
 /** The parameters of an address that each of the server's views reads. */
-const SENT = { overview: ["resource", "range"], roles: ["resource", "range"], tasks: ["q", "limit"], events: ["q", "at_s", "all"], host: ["limit"] };
+const SENT = { overview: ["resource", "range"], roles: ["resource", "range"], frameworks: ["q"], tasks: ["q", "limit"], events: ["q", "at_s", "all"], host: ["limit"] };
 const TEXT_MS = 250;
 const TYPING_MS = 150;
 const HIDDEN_MS = 5000; // a browser opens only six connections to a server, so a hidden tab gives its own up
@@ -257,10 +257,9 @@ function paint() {
 
 function focusOfMap() {
   const focus = { kind: ui.kind, role: ui.role };
-  const { framework, funnels } = model.view ?? {};
+  const { framework } = model.view ?? {};
   if (!framework) return focus;
   focus.colour = colourOf(framework.role);
-  if (funnels.length) return { ...focus, kind: Math.max(0, KINDS.indexOf(funnels[0].resource)), among: new Set(funnels[0].among) };
   const held = new Map();
   for (const [number, cpus] of model.where ?? []) held.set(number, (held.get(number) ?? 0) + cpus);
   return { ...focus, kind: 0, held };
@@ -273,8 +272,7 @@ function paintMap() {
     model.rearranged = true;
   }
   if (map) {
-    const { framework, funnels } = model.view ?? {};
-    map.show(focusOfMap(), [ui.kind, ui.role, isDark(), framework?.id, model.where, funnels?.[0]?.resource, String(funnels?.[0]?.among)]);
+    map.show(focusOfMap(), [ui.kind, ui.role, isDark(), model.view?.framework?.id, model.where]);
     if (model.rearranged) map.lay();
     else if (model.turned) map.pin();
   }

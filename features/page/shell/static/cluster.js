@@ -2,11 +2,11 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { hostActions } from "./actions.js";
-import { HOST_STATES, KINDS, colourOf, findHosts, jobColour, model, nowUs, usedOn } from "./model.js";
+import { HOST_STATES, KINDS, byName, colourOf, findHosts, jobColour, model, nowUs, usedOn } from "./model.js";
 import { RESOURCES, amount, bar, bytes, chips, clock, command, empty, fact, filter, filtered, hostLink, list } from "./parts.js";
 import { number, page, plural, roleName, roleText, sign, since, span, stateChips, stateWord, swatch, table, to } from "./parts.js";
 import { measured, read, readSlowly, rowsOf } from "./reads.js";
-import { kinds, latest, map, problem, problems, problemsOf, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
+import { cutNote, kinds, latest, map, noMatch, problem, problemList, problemsOf, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
 import { byNeed, jobName, jobState, noJobs, progress } from "./work.js";
 
 const MAX_LEGEND = 16;
@@ -78,6 +78,7 @@ function ownJobs(ui) {
 
 function smallOverview(ui, { jobs, shares }) {
   const isMember = model.rights?.is_member;
+  const cards = model.hosts.flatMap((host) => shares.filter((one) => one.number === host.number));
   const listed = jobs.filter((job) => !(job.ended && job.cron_id) && !(isMember && job.principal === model.rights.name));
   const others = html`<section aria-label="Jobs"><header><h2>${isMember ? "Other jobs" : "Jobs"}</h2><p><a href="#/jobs">all</a></p></header>
     ${listed.length ? jobList(listed) : empty(noJobs)}</section>`;
@@ -85,20 +86,20 @@ function smallOverview(ui, { jobs, shares }) {
     <div>${ownJobs(ui)}<section class="wrong" aria-label="Problems">${needs()}</section>
       ${isMember && !listed.length ? nothing : others}
       ${happened(8)}</div>
-    <div><section aria-label="Hosts">${shares.length ? shares.map((one) => hostCard(ui, one)) : empty("The cluster has no hosts.")}</section>${useChart(ui)}</div>
+    <div><section aria-label="Hosts">${shares.length ? cards.map((one) => hostCard(ui, one)) : empty("The cluster has no hosts.")}</section>${useChart(ui)}</div>
   </main>`;
 }
 
 export function overview(ui) {
   if (model.view?.shares) return smallOverview(ui, model.view);
-  const { leader, tasks, used, capacity } = model.summary;
+  const { leader, used, capacity } = model.summary;
   const share = Math.round((100 * used[ui.kind]) / capacity[ui.kind]) || 0;
   const hasFew = model.hosts.length <= FEW_HOSTS;
   return html`<main class="overview ${hasFew ? "few" : ""}">
     <div class="first" tabindex="0">${ownJobs(ui)}<section class="wrong" aria-label="Problems">${needs()}</section></div>
     <section class="picture" aria-label="All hosts">
       <header><h2>${plural(model.hosts.length, "host")}</h2>
-        <p>${plural(tasks, "task uses", "tasks use")} ${share} % of the</p>${resourceChips(ui)}
+        <p>tasks hold ${share} % of the</p>${resourceChips(ui)}
         <p class="leads"><a href="#/masters">${model.hasLeader ? html`${sign("leader")} ${leader} leads` : html`${sign("critical")} no leader answers`}</a></p></header>
       ${legend(ui)}${map(`Map of ${plural(model.hosts.length, "host")}`)}
     </section>
@@ -124,6 +125,12 @@ function pools(ui) {
   return html`<section>${table("Pools", [["Pool"], ["Provider"], ...numbers, ["Note"]], rows.map(cells))}</section>`;
 }
 
+/** The keys of the hosts' filter. Each attribute is one. */
+function hostKeys() {
+  const attributes = model.hosts.flatMap((host) => host.attributes.match(/[^\s:]+(?=:)/g) ?? []);
+  return { ...Object.fromEntries(attributes.map((name) => [name, null])), state: HOST_STATES, role: null, has: KINDS };
+}
+
 export function hosts(ui) {
   const items = findHosts(ui.params.q ?? "");
   const useColumn = (kind) => [RESOURCES[kind], "minmax(150px,1fr)", `wide ${kind === 1 ? "extra" : ""}`,
@@ -141,64 +148,101 @@ export function hosts(ui) {
     ui.params.q ? `${number(items.length)} of ${number(model.hosts.length)} match` : `${number(items.length)}, those in trouble first`,
     pools(ui),
     html`<div class="tools">${filter(ui, "name, or rack:r03  role:ml  has:gpus")}${stateChips(ui, HOST_STATES.filter((state) => model.hosts.some((host) => host.state === state) || ui.params.q?.includes(state)))}</div>`,
-    items.length ? list(ui, { label: "Hosts", items, key: (host) => host.number, link: hostLink, columns }) : empty("No host matches."),
+    items.length ? list(ui, { label: "Hosts", items, key: (host) => host.number, link: hostLink, columns }) : noMatch(ui, "No host matches.", hostKeys()),
   );
 }
 
+/** The deadline of a host's drain, and what `why` says that the drain waits for. */
+function drainFacts(ui, { id, cordon }) {
+  if (!cordon?.drain) return nothing;
+  const deadline = cordon.since_us + 1000 * (cordon.drain.deadline_ms ?? 0);
+  const holders = rowsOf(read(ui, { what: "why", host: id })).filter((row) => row.kind === "holder");
+  const holder = (row) => html`<div>${number(row.tasks)} of <a class="inline" href=${to("jobs", row.framework_id)}>${row.name}</a>: ${row.text}</div>`;
+  return [
+    fact("Deadline", `${clock(deadline, false)}, ${deadline > nowUs() ? `in ${span(deadline - nowUs())}` : `${since(deadline)} ago`}`),
+    fact("Waits for", holders.length > 0 && holders.map(holder)),
+  ];
+}
+
 export function host(ui) {
-  const { host: h, tasks, stories } = model.view;
+  const { host: h, tasks } = model.view;
   if (!h) return page("", ui.path[1], "The leader knows no such host.");
   const tile = model.byNumber.get(h.number);
-  const isNamed = (one) => one.agent_id === h.id && one.count === 1;
+  const own = rowsOf(read(ui, { what: "problems", host: h.id }));
   return page(
     "one",
     h.name,
     stateWord(tile?.state ?? h.state),
     html`<section class="facts" tabindex="0" aria-label="Facts">
-      ${hostActions(ui, h)}${problemsOf(isNamed)}
+      ${hostActions(ui, h)}${problemList(own)}
       <dl>
-        ${problems().some(isNamed) ? nothing : h.conditions.map((one) => fact(one.kind, `${one.text} (for ${since(one.since_us)})`))}
+        ${h.conditions.filter((one) => own.every(({ kind }) => kind !== `agent-${one.kind}`)).map((one) => fact(one.kind, `${one.text} (for ${since(one.since_us)})`))}
         ${h.cordon ? fact("Cordoned", `since ${clock(h.cordon.since_us, false)}${h.cordon.reason ? `: ${h.cordon.reason}` : ""}`) : nothing}
+        ${drainFacts(ui, h)}
         ${kinds().map((kind) => fact(RESOURCES[kind], tile?.capacity[kind] > 0 && html`<span class="roll">${useBar(tile, kind)}${usedOf(tile, kind)}</span>`))}
         ${tile?.loads.map(([role, cpus, mem, gpus]) => fact(roleName(role), `${number(cpus)} CPUs, ${amount(mem, 1)}${gpus ? `, ${plural(gpus, "GPU")}` : ""}`))}
         ${fact("Attributes", h.attributes.length > 0 && h.attributes.map((one) => html`<a href=${filtered("hosts", one)}>${one}</a> `))}
         ${fact("Resources", h.resources.replaceAll(";", "; "))}${fact("Isolation", h.warning ? html`<details><summary>${h.isolation}, with a warning</summary>${h.warning}</details>` : h.isolation)}
         ${fact("Address", h.address)}${fact("Version", h.version)}${fact("Id", html`<code>${h.id}</code>`)}
       </dl>
-      ${recentEvents(stories)}
+      ${recentEvents(model.view, h.name)}
     </section>
     <section class="rest tall"><header><h2>Tasks</h2><p><a href=${filtered("tasks", `host:${h.name}`)}>filter them</a></p></header>${taskList(ui, tasks, "host")}</section>`,
   );
 }
 
-const quota = (amounts) =>
-  Object.entries(amounts).map(([name, x]) => `${amount(x, name === "mem" || name === "disk" ? 1 : 0)} ${name}`).join(", ");
+const amountOf = (x, name) => amount(x, name === "mem" || name === "disk" ? 1 : 0);
 
-export function roles(ui) {
-  const { roles: all, holders, custom } = model.view;
-  const [kind, name] = [ui.kind, RESOURCES[ui.kind]];
-  const capacity = model.summary.capacity[kind];
-  const row = ({ role, used, tasks, weight, limits, guarantees }) => {
-    const limit = limits[KINDS[kind]];
-    const words = `${amount(used[kind], kind)}${limit === undefined ? "" : ` of ${amount(limit, kind)}`}`;
-    const share = bar([[used[kind], "", colourOf(role in model.summary.roles ? role : "")], [(limit ?? 0) - used[kind], "free-quota"]], Math.max(capacity, limit ?? 0), words);
-    const indent = `padding-left:${16 * (role.split("/").length - 1)}px`;
+/** A line for each limit, with the use beside it. */
+const limitLines = (limits = {}, used = {}, user = "") =>
+  Object.entries(limits).map(([name, limit]) => {
+    const words = `${user && `${user} `}${name}: ${amountOf(used[name] ?? 0, name)} of ${amountOf(limit, name)}`;
+    return html`<div>${(used[name] ?? 0) >= limit ? stateWord("warning", `${words}, at the limit`) : words}</div>`;
+  });
+const amountLines = (amounts = {}) => Object.entries(amounts).map(([name, x]) => html`<div>${name}: ${amountOf(x, name)}</div>`);
+
+/** The roles of `shares` and of `quota list`, as a tree. A quota also counts what is reserved for its role. */
+function roleTable(ui) {
+  const [shares, quotas] = ["shares", "quotas"].map((what) => read(ui, { what }));
+  if (!shares?.rows || !quotas?.rows) return empty(shares?.error ?? quotas?.error ?? "");
+  const all = new Map(shares.rows.filter((row) => !row.principal).map((row) => [row.role, row]));
+  for (const row of quotas.rows) all.set(row.role, { ...all.get(row.role), ...row });
+  if (!all.size) return empty("No role uses anything.");
+
+  const name = KINDS[ui.kind];
+  const cells = ({ role, held, consumed = held, weight_milli = 1000, guarantees, limits, user_limits, user_consumed = {} }) => {
+    const [used, limit] = [consumed[name] ?? 0, limits?.[name]];
+    const words = `${amount(used, ui.kind)}${limit === undefined ? "" : ` of ${amount(limit, ui.kind)}`}`;
+    const parts = [[used, "", colourOf(role in model.summary.roles ? role : "")], [(limit ?? 0) - used, "free-quota"]];
     return [
-      role ? html`<a data-row style=${indent} href=${filtered("tasks", `role:${role}`)}>${role}</a>` : roleText(role),
-      html`<span class="roll">${share}${limit <= used[kind] ? stateWord("warning", `${words}, at its limit`) : words}</span>`,
-      number(tasks), number(weight), quota(guarantees), quota(limits),
+      html`<a data-row style="padding-left:${16 * (role.split("/").length - 1)}px" href=${filtered("tasks", `role:${role}`)}>${role}</a>`,
+      html`<span class="roll">${bar(parts, Math.max(model.summary.capacity[ui.kind], limit ?? 0), words)}${words}</span>`,
+      limitLines(limits, consumed),
+      [amountLines(user_limits), Object.entries(user_consumed).map(([user, own]) => limitLines(user_limits, own, user))],
+      amountLines(guarantees), number(weight_milli / 1000),
     ];
   };
+  const heads = [["Role"], [RESOURCES[ui.kind]], ["Limit"], ["Each user"], ["Guarantee"], ["Weight", "num"]];
+  const sorted = [...all.values()].sort((a, b) => byName(a.role.replaceAll("/", " "), b.role.replaceAll("/", " ")));
+  return html`${table("Roles", heads, sorted.map(cells))}${cutNote(shares, "shares")}${cutNote(quotas, "quota list")}`;
+}
+
+export function roles(ui) {
+  const { holders, holder_count, custom } = model.view;
+  const [kind, name] = [ui.kind, RESOURCES[ui.kind]];
+  const capacity = model.summary.capacity[kind];
   const holder = (f) => [html`<a data-row href=${to("jobs", f.id)}>${f.name}</a>`, amount(f.used[kind], kind), roleName(f.role), f.principal];
   const holding = (f, at) => html`${at ? ", " : ""}<a href=${to("jobs", f.id)}>${f.name}</a> (${amount(f.amount, 0)})`;
-  const other = (one) => [one.name, `${amount(one.used, 0)} of ${amount(one.capacity, 0)}`, one.holders.map(holding)];
+  const more = (count) => (count > 0 ? `, and ${number(count)} more` : "");
+  const other = (one) => [one.name, `${amount(one.used, 0)} of ${amount(one.capacity, 0)}`, [one.holders.map(holding), more(one.holder_count - one.holders.length)]];
   return page(
     "roles",
     "Roles and quotas",
     `${amount(model.summary.used[kind], kind)} of ${amount(capacity, kind)} ${kind === 1 ? "of memory" : name} in use; a role includes the roles below it`,
     resourceChips(ui),
-    all.length ? table("Roles", [["Role"], [name], ["Tasks", "num"], ["Weight", "num"], ["Guarantee"], ["Limit"]], all.map(row)) : empty("No role uses anything."),
-    html`<div class="pair">${useChart(ui)}<section><header><h2>Who holds the ${kind === 1 ? "memory" : name}</h2></header>
+    roleTable(ui),
+    html`<div class="pair">${useChart(ui)}<section><header><h2>Who holds the ${kind === 1 ? "memory" : name}</h2>
+      <p>${holder_count > holders.length ? `the largest ${holders.length} of ${number(holder_count)}` : ""}</p></header>
       ${holders.length ? table("Holders", [["Job"], [name, "num"], ["Role"], ["Owner"]], holders.map(holder)) : empty("Nobody whose work you may see.")}</section></div>`,
     custom.length ? html`<section><header><h2>Who holds the custom resources</h2></header>
       ${table("Custom resources", [["Resource"], ["In use"], ["Largest holders"]], custom.map(other))}</section>` : nothing,
@@ -243,7 +287,7 @@ function lastTime(text) {
 }
 
 export function events(ui) {
-  const { stories, oldest_us } = model.view;
+  const { stories, story_count, oldest_us } = model.view;
   const at = Number(ui.params.at_s) * 1e6;
   const choose = ({ target }) => ui.set({ at_s: target.value && lastTime(target.value) });
   const isNarrowed = at || ui.params.q;
@@ -255,5 +299,6 @@ export function events(ui) {
       <label class="at">around <input type="time" .value=${at ? clock(at, false).slice(-5) : ""} @change=${choose} /></label>
       ${isNarrowed ? nothing : chips(ui, "Routine", "all", [["", "what matters"], ["yes", "the routine too"]])}</div>`,
     stories.length ? html`<ol class="stories">${stories.map((steps) => html`<li><ul class="events">${story(steps)}</ul></li>`)}</ol>` : empty("No such events."),
+    story_count > stories.length ? html`<p class="more">The latest ${number(stories.length)} of ${number(story_count)}; a filter finds the others.</p>` : nothing,
   );
 }

@@ -63,7 +63,7 @@ export class HostMap {
     this.listen(say);
   }
 
-  /** `focus` has the resource's `kind`, and at most one of `role`, `held` (host number -> amount) and `among` (a set of host numbers). */
+  /** `focus` has the resource's `kind`, and either a `role`, or `held` (host number -> amount) with its `colour`. */
   show(focus, key) {
     if (key.every((part, i) => part === this.key?.[i])) return;
     [this.focus, this.key] = [focus, key];
@@ -111,10 +111,9 @@ export class HostMap {
 
   /** What fills a tile from below, as [amount, colour]. */
   layers(host) {
-    const { kind, role, held, among, colour } = this.focus;
+    const { kind, role, held, colour } = this.focus;
     const used = usedOn(host, kind);
     const beforeGrey = (own, fill) => [[own, fill], [used - own, this.ink["quiet-fill"]]];
-    if (among) return beforeGrey(among.has(host.number) ? used : 0, colour);
     if (held) return beforeGrey(held.get(host.number) ?? 0, colour);
     if (role !== null) return beforeGrey(host.loads.find((load) => load[0] === role)?.[kind + 1] ?? 0, colourOf(role));
     const layers = host.loads.map((load) => [load[kind + 1], colourOf(load[0])]);
@@ -134,10 +133,6 @@ export class HostMap {
     paint.fillStyle = ink.tile;
     paint.globalAlpha = !capacity || state === "unreachable" ? 0.35 : 1;
     paint.fillRect(x, y, size, size);
-    if (focus.among?.has(host.number)) {
-      [paint.fillStyle, paint.globalAlpha] = [focus.colour, 0.25];
-      paint.fillRect(x, y, size, size);
-    }
     paint.globalAlpha = 1;
     let bottom = y + size;
     for (const [used, colour] of capacity ? this.layers(host) : []) {

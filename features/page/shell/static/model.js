@@ -15,6 +15,7 @@ export const model = {
   rights: null,
   hosts: [],
   groups: [],
+  hasGpus: false,
   byNumber: new Map(),
   cursor: "",
   /** Hosts whose tiles must be painted again; whether the set of hosts, or a host's state, has changed. */
@@ -91,6 +92,7 @@ function takeHosts({ cursor, whole, rows }) {
       host.group = groupOf(attributes);
     }
     Object.assign(host, { name, reported: state, attributes, capacity, tasks, loads });
+    model.hasGpus ||= capacity[2] > 0;
     settle(host);
     model.dirty.add(host);
   }
@@ -140,8 +142,8 @@ export function findHosts(query) {
     .filter(Boolean)
     .map((word) => {
       const [, name, value] = word.match(/^(state|role|has):(.*)$/) ?? [];
-      if (name === "state") return (host) => host.state.startsWith(value);
-      if (name === "role") return (host) => host.loads.some(([role]) => role.toLowerCase().startsWith(value));
+      if (name === "state") return (host) => host.state === value;
+      if (name === "role") return (host) => host.loads.some(([role]) => `${role.toLowerCase()}/`.startsWith(`${value}/`));
       if (name === "has") return (host) => host.capacity[KINDS.indexOf(value)] > 0;
       if (word.includes(":")) return (host) => ` ${host.attributes.toLowerCase()} `.includes(` ${word} `);
       return (host) => host.name.toLowerCase().includes(word) || host.attributes.toLowerCase().includes(word);

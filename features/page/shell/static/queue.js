@@ -4,7 +4,7 @@ import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { KINDS, jobColour, model, nowUs } from "./model.js";
 import { RESOURCES, amount, chips, clock, fact, jobNumber, number, page, plural, roleName, span, table, to } from "./parts.js";
 import { read, rowsOf } from "./reads.js";
-import { kinds } from "./sections.js";
+import { cutNote, kinds } from "./sections.js";
 
 const MINUTE_US = 60e6;
 const HOUR_US = 60 * MINUTE_US;
@@ -17,6 +17,18 @@ const endOf = (bar) => bar.end_us ?? Infinity;
 
 const startText = (row) => (row.start_us ? `${row.planned ? "" : "about "}${clock(row.start_us, false)}, in ${span(row.start_us - nowUs())}` : "");
 const reasonText = (row) => row.text + (row.backfill_limit_ms ? `; with a time limit under ${span(row.backfill_limit_ms * 1000)} the job would fit now` : "");
+
+/** Why a job is not in the queue yet, as `show` says it. */
+export const pauseText = ({ kind, progress: p }) =>
+  p.paused + (kind === "batch" && p.next_run_us > nowUs() ? `: at ${clock(p.next_run_us, false)}, in ${span(p.next_run_us - nowUs())}` : "");
+
+/** What `why` says about a job that waits. */
+export function whyWaiting(ui, job) {
+  const { text, reasons } = (job.waiting && !job.ended && !job.progress?.paused && read(ui, { what: "why", id: job.id })) || {};
+  if (!text) return nothing;
+  return html`<section aria-label="Why it waits"><h2 class="part">Why ${plural(job.waiting, "task waits", "tasks wait")}</h2>
+    <p class="answer">${text}.</p><ul class="reasons">${reasons.map((reason) => html`<li>${reason}</li>`)}</ul></section>`;
+}
 
 /** The facts of a job that waits. */
 export function placeFacts(ui, job) {
@@ -114,8 +126,16 @@ function waitingJobs(rows) {
   return html`<section><header><h2>Waiting jobs</h2><p>${part}</p></header>${table("Waiting jobs", heads, rows.map(cells))}</section>`;
 }
 
+function pausedJobs({ frameworks: jobs, total }) {
+  if (!jobs.length) return nothing;
+  const cells = (job) => [html`<a data-row href=${to("jobs", job.id)}>${job.name}</a><small>${job.number}</small>`, job.principal, roleName(job.role), pauseText(job)];
+  return html`<section><header><h2>Not in the queue yet</h2><p>${total > jobs.length ? `the newest ${number(jobs.length)} of ${number(total)}` : ""}</p></header>
+    ${table("Not in the queue yet", [["Job"], ["Owner"], ["Role"], ["Reason"]], jobs.map(cells))}</section>`;
+}
+
 function shares(ui) {
-  const rows = rowsOf(read(ui, { what: "shares" }));
+  const answer = read(ui, { what: "shares" });
+  const rows = rowsOf(answer);
   if (!rows.length) return nothing;
 
   const numbers = ["Rank", "Weight", "Share", "Past use", "Waiting", ...kinds().map((kind) => RESOURCES[kind])];
@@ -125,12 +145,12 @@ function shares(ui) {
     ...kinds().map((kind) => amount(row.held[KINDS[kind]] ?? 0, kind)),
   ];
   return html`<section><header><h2>Fair share</h2><p>the lowest sum of share and past use, divided by the weight, goes first</p></header>
-    ${table("Fair share", [["Role or user"], ...numbers.map((title) => [title, "num"])], rows.map(cells))}</section>`;
+    ${table("Fair share", [["Role or user"], ...numbers.map((title) => [title, "num"])], rows.map(cells))}${cutNote(answer, "shares")}</section>`;
 }
 
 export function queue(ui) {
   const answer = read(ui, { what: "queue" });
   const rows = rowsOf(answer);
-  const note = rows.length ? plural(rows[0].length, "job waits", "jobs wait") : answer && (answer.error ?? "No job that you may see is waiting.");
-  return page("queue", "Queue", note, timeline(ui), rows.length ? waitingJobs(rows) : nothing, shares(ui));
+  const note = rows.length ? plural(rows[0].length, "job waits", "jobs wait") : answer && (answer.error ?? "No job that you may see is in the queue.");
+  return page("queue", "Queue", note, timeline(ui), rows.length ? waitingJobs(rows) : nothing, pausedJobs(model.view), shares(ui));
 }

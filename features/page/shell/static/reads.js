@@ -37,7 +37,7 @@ function entryOf(ui, params, isFinal, againMs = 0) {
 
 /** The latest answer, which may be `{ error }`; undefined before the first. Painting repeats the read until `isFinal`. */
 export const read = (ui, params, isFinal = () => false) => entryOf(ui, params, isFinal).value;
-export const rowsOf = (answer) => (Array.isArray(answer) ? answer : []);
+export const rowsOf = (answer) => (Array.isArray(answer) ? answer : (answer?.rows ?? []));
 
 /** The last good `value`, and the `error` of the latest read. Reads again after `againMs` at the earliest. */
 export function readSlowly(ui, params, againMs) {

@@ -53,7 +53,7 @@ function body(job, { report, heading }) {
     ${report.notes.map((note) => html`<p class="more">${note}</p>`)}`;
 }
 
-/** The sections with the job's report and with its curves. */
+/** The sections with the job's report and with its curves. If a later job has rerun it: the `latest` report, and the `reruns` of its instances. */
 export function reportOf(ui, job) {
   const isSettled = job.ended && nowUs() - job.since_us > SETTLED_US;
   const { value, error } = readSlowly(ui, { what: "report", id: job.id, ended: job.ended }, isSettled ? SETTLED_AGAIN_MS : 0);
@@ -61,5 +61,7 @@ export function reportOf(ui, job) {
   return {
     report: html`<section class="report" aria-label="Report">${value ? body(job, value) : nothing}${note ? html`<p class="more">${note}</p>` : nothing}</section>`,
     curves: curves(value?.drawn ?? []),
+    latest: job.kind === "batch" && value?.report.number > job.number && value.report,
+    reruns: value?.reruns ?? [],
   };
 }

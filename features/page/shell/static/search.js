@@ -14,9 +14,10 @@ let failure = "";
 let searching = null; // aborts the search for the field's text
 let opensFirst = false; // Enter was pressed before that search had a result
 
-function rows(text, { frameworks, tasks }) {
+function rows(text, { frameworks, job_count, tasks }) {
   return [
     ...frameworks.map((f) => [f.kind, f.name, `job ${f.number}, ${f.state}`, to("jobs", f.id)]),
+    ...(job_count > frameworks.length ? [["all", `${number(job_count)} jobs match`, "", filtered("jobs", text)]] : []),
     ...findHosts(text).slice(0, 4).map((host) => ["host", host.name, `${host.state}, ${plural(host.tasks, "task")}`, hostLink(host)]),
     ...tasks.rows.map((task) => ["task", task.task_id, `${task.state} on ${task.host}`, to("tasks", task.framework_id, task.task_id)]),
     ...(tasks.total > tasks.rows.length ? [["all", `${number(tasks.total)} tasks match`, "", filtered("tasks", text)]] : []),

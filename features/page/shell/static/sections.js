@@ -1,8 +1,8 @@
-// Sections that several views show: problems, stories of events, funnels, the map, lists of tasks.
+// Sections that several views show: problems, stories of events, the map, lists of tasks.
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { KINDS, isSmall, model } from "./model.js";
-import { RESOURCES, amount, bytes, chips, clock, command, empty, list, number, plural, roleName, sign, since, stateWord, taskName, to } from "./parts.js";
+import { RESOURCES, amount, bytes, chips, clock, command, empty, filtered, list, number, plural, roleName, sign, since, stateWord, taskName, to } from "./parts.js";
 import { measured } from "./reads.js";
 
 /** The page on which a problem belongs, and the address of its subject. */
@@ -22,52 +22,21 @@ export const problem = (one) => html`<li>
   <p>${one.text}${one.task_id ? html` <a class="inline" href=${to("tasks", one.framework_id, one.task_id)}>Show its output.</a>` : nothing}</p>
   <p class="remedy">${one.remedy}</p>${command(one.command)}</div></li>`;
 
-export function problemsOf(test) {
-  const found = problems().filter(test);
-  return found.length ? html`<ol class="problems">${found.map(problem)}</ol>` : nothing;
-}
+export const problemList = (some) => (some.length ? html`<ol class="problems">${some.map(problem)}</ol>` : nothing);
+export const problemsOf = (test) => problemList(problems().filter(test));
 
-const HOST_EVENTS = {
-  added: "joined",
-  disconnected: "lost the connection",
-  reconnected: "reconnected",
-  unreachable: "became unreachable",
-  gone: "left for good",
-  "not-ready": "stopped taking tasks",
-  ready: "recovered",
-  draining: "began to drain",
-};
-
-/** A step of a story in words, and the address of its subject. */
-function told({ kind, count, hosts, frameworks, cause, hostname, agent_id, framework, framework_id, task_id }, isReturn) {
-  const [, subject, what] = kind.match(/^(\w+)-(.*)$/) ?? [];
-  const because = cause ? `: ${cause.replace(/^[A-Z_]+: /, "")}` : ""; // without the reason's code
-  const andOthers = (name, n, noun) => (n > 1 ? `${name} and ${plural(n - 1, `other ${noun}`)}` : name);
-  const times = (n) => (n === 1 && count > 1 ? ` ${number(count)} times` : "");
-  if (subject === "agent") {
-    const did = HOST_EVENTS[what] ?? `${hosts > 1 ? "were" : "was"} ${what}${framework ? ` from ${framework}` : ""}`;
-    const isPlain = hosts > 1 || ["added", "disconnected", "ready"].includes(what);
-    return [`${andOthers(hostname, hosts, "host")} ${did}${times(hosts)}${isPlain ? "" : because}`, to("hosts", agent_id)];
-  }
-  if (subject === "task") {
-    const did = what === "failed" ? what : `${count > 1 ? "were" : "was"} ${what}`;
-    const which = `${count > 1 ? `${number(count)} tasks` : task_id} of ${andOthers(framework, frameworks, "job")}`;
-    const where = hosts > 1 ? ` on ${number(hosts)} hosts` : hostname && ` on ${hostname}`;
-    return [`${which} ${did}${where}${because}`, what === "refused" ? to("jobs", framework_id) : to("tasks", framework_id, task_id)];
-  }
-  if (framework_id) {
-    const outcome = { finished: "finished", removed: "was removed", "torn down": "was cancelled", cancelled: "was cancelled" }[cause];
-    const did = { removed: outcome ?? "ended", subscribed: isReturn ? "reconnected" : "was submitted" }[what] ?? what;
-    const text = `${andOthers(framework, frameworks, "job")} ${frameworks > 1 ? did.replace(/^was /, "were ") : did}${times(frameworks)}`;
-    return [text + (what === "subscribed" || did === outcome ? "" : because), to("jobs", framework_id)];
-  }
-  if (subject === "leader") return [cause.replace("tcp://", ""), "#/masters"];
-  return [`${kind.replaceAll("-", " ")}${because}`, subject === "maintenance" ? "#/hosts" : "#/roles"];
+/** The address of the subject of a story's step. */
+function subjectOf({ kind, agent_id, framework_id, task_id }) {
+  const [subject] = kind.split("-");
+  if (subject === "agent") return to("hosts", agent_id);
+  if (subject === "task" && kind !== "task-refused") return to("tasks", framework_id, task_id);
+  if (framework_id) return to("jobs", framework_id);
+  return { leader: "#/masters", maintenance: "#/hosts" }[subject] ?? "#/roles";
 }
 
 export const story = (steps) =>
   steps.map((step, i) => {
-    const [text, link] = told(step, i > 0);
+    const [text, link] = [step.text, subjectOf(step)];
     const until = step.last_us - step.time_us > 60e6 ? ` (until ${clock(step.last_us, false)})` : "";
     return html`<li class=${i ? "caused" : ""}><time>${clock(step.time_us)}</time>
       <a data-row href=${link} title=${text}>${i ? html`<span class="unseen">then: </span>` : nothing}${text}${until}</a></li>`;
@@ -76,24 +45,31 @@ export const story = (steps) =>
 /** The steps of all stories as one list, the latest first. */
 export const latest = (stories) =>
   stories
-    .flatMap((steps) => steps.map((step, i) => [step, ...told(step, i > 0)]))
-    .sort(([a], [b]) => b.last_us - a.last_us)
-    .map(([step, text, link]) => html`<li><time>${clock(step.last_us, false)}</time><a data-row href=${link} title=${text}>${text}</a></li>`);
+    .flat()
+    .sort((a, b) => b.last_us - a.last_us)
+    .map((step) => html`<li><time>${clock(step.last_us, false)}</time><a data-row href=${subjectOf(step)} title=${step.text}>${step.text}</a></li>`);
 
-export const recentEvents = (stories) => (stories.length ? html`<h2 class="part">What happened</h2><ul class="events">${latest(stories)}</ul>` : nothing);
+/** The stories of a job or a host. Events has the older ones, under `name`. */
+export function recentEvents({ stories, story_count }, name) {
+  if (!stories.length) return nothing;
+  const older = html`<p class="more">The latest ${stories.length} of ${number(story_count)}. <a class="inline" href=${filtered("events", name)}>Show all</a></p>`;
+  return html`<h2 class="part">What happened</h2><ul class="events">${latest(stories)}</ul>${story_count > stories.length ? older : nothing}`;
+}
 
-export const funnel = ({ name, count, steps, answer }) => html`<h2 class="part">Why ${plural(count, "task waits", "tasks wait")}${name ? ` (${name})` : ""}</h2>
-  <p class="answer">${answer}</p>
-  <ol class="funnel">${steps.map(
-    ([words, left]) => html`<li class=${left ? "" : "none"}><b>${number(left)}</b>
-      <span class="bar" aria-hidden="true"><i class="fill" style="width:${left ? Math.max(2, 100 * Math.sqrt(left / steps[0][1])) : 0}%"></i></span><span>${words}</span></li>`,
-  )}</ol>`;
+/** The text for a filter that finds nothing. `keys` has each key of the filter, with its values if they are few. */
+export function noMatch(ui, text, keys) {
+  for (const [, key, value] of (ui.params.q ?? "").matchAll(/(?:^|\s)([a-z]+):(\S*)/gi)) {
+    if (!Object.hasOwn(keys, key)) return empty(`${text} The filter has no key "${key}"; its keys are ${Object.keys(keys).join(", ")}.`);
+    if (keys[key] && !keys[key].includes(value)) return empty(`${text} After "${key}:", give one of ${keys[key].join(", ")}.`);
+  }
+  return empty(text);
+}
 
 export const map = (label) => html`<div class="map" tabindex="0" role="application" aria-label="${label}. Arrow keys go from host to host, Enter opens one.">
   <canvas aria-hidden="true"></canvas><div class="pins"></div><div class="tip" hidden></div></div>`;
 
 /** The indexes of the resources that the cluster has. */
-export const kinds = () => [0, 1, 2].filter((kind) => kind < 2 || model.summary.capacity[kind] > 0);
+export const kinds = () => [0, 1, 2].filter((kind) => kind < 2 || model.hasGpus);
 export const resourceChips = (ui) => chips(ui, "Resource", "resource", kinds().map((kind) => [kind ? KINDS[kind] : "", RESOURCES[kind]]));
 export const resourceColumns = (of, rank = "extra") =>
   kinds().map((kind) => [RESOURCES[kind], kind === 1 ? "76px" : "52px", `num wide ${kind === 1 ? "extra" : rank}`, (item) => (of(item)[kind] ? amount(of(item)[kind], kind) : "")]);
@@ -113,7 +89,11 @@ export function useChart(ui) {
     <div class="chart" role="img" aria-label="${RESOURCES[ui.kind]} allocated by role over time; ${text}"></div></section>`;
 }
 
+const TASK_STATES = ["staging", "starting", "running", "unhealthy", "killing", "finished", "failed", "error", "killed", "dropped", "unreachable", "gone", "gone_by_operator"];
 export const isLive = (task) => ["staging", "starting", "running", "unhealthy", "killing"].includes(task.state);
+
+/** The line below the rows of a `read`, if the command `name` lists more. */
+export const cutNote = (answer, name) => (answer?.has_more ? html`<p class="more">These are the first ${number(answer.rows.length)}; mesos-actor ${name} has all.</p>` : nothing);
 
 /** The line below a list that `readPages` has filled. */
 export function olderRows({ error, gap, isPending, hasMore, showMore }, noun) {
@@ -126,7 +106,8 @@ export function olderRows({ error, gap, isPending, hasMore, showMore }, noun) {
 
 /** `about` is what the page is about ("host" or "job"), which no column repeats. */
 export function taskList(ui, { rows, total }, about) {
-  if (!rows.length) return empty(ui.params.q ? "No task matches." : "No tasks.");
+  const keys = { state: TASK_STATES, host: null, ...(about ? {} : { role: null, job: null, has: null }) };
+  if (!rows.length) return noMatch(ui, ui.params.q ? "No task matches." : "No tasks.", keys);
   const use = about || isSmall() ? measured(ui, rows.filter(isLive).map((task) => task.agent_id)) : new Map();
   const used = (kind, text) => (task) => {
     const now = isLive(task) && use.has(task.container_id) && text(use.get(task.container_id));
@@ -137,7 +118,7 @@ export function taskList(ui, { rows, total }, about) {
     about !== "job" && ["Job", "minmax(90px,1fr)", "wide", (task) => html`<a href=${to("jobs", task.framework_id)}>${task.framework}</a>`],
     rows.some((task) => task.item) && ["Item", "minmax(110px,1.8fr)", "item", (task) => html`<code>${task.item}</code>`],
     ["Since", "76px", "num", (task) => since(task.since_us)],
-    ["State", "minmax(110px,2.8fr)", "second", (task) => stateWord(task.state, html`${task.state}<span class="why">${task.message}</span>`)],
+    ["State", "minmax(110px,2.8fr)", "second", (task) => stateWord(task.state, html`${task.state}<span class="why">${task.rerun ?? task.message}</span>`)],
     about !== "host" && ["Host", "minmax(70px,.7fr)", "wide", (task) => html`<a href=${to("hosts", task.agent_id)}>${task.host}</a>`],
     !about && ["Role", "130px", "wide extra", (task) => roleName(task.role)],
     ...(use.size ? [["CPUs used", "84px", "num wide", used(0, (now) => now.cpus !== null && number(now.cpus))], ["Memory used", "140px", "num wide extra", used(1, (now) => bytes(now.bytes))]] : []),

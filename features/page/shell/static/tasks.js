@@ -27,7 +27,7 @@ function mergeTasks(job, past, recent, { state, host, words }) {
   for (const task of recent.toSorted((a, b) => a.number - b.number)) {
     const known = tasks.get(task.task_id);
     const mayBeMissing = !past.hasMore || isLive(task) || nowUs() - task.since_us < HISTORY_LAG_US;
-    const matches = task.task_id.includes(words) && (!host || task.host === host);
+    const matches = words.toLowerCase().split(/\s+/).every((word) => task.task_id.toLowerCase().includes(word)) && (!host || task.host === host);
     if (known || (mayBeMissing && matches)) tasks.set(task.task_id, { ...known, ...task });
   }
 
@@ -38,12 +38,19 @@ function mergeTasks(job, past, recent, { state, host, words }) {
   return [...tasks.values()].filter(hasState).sort((a, b) => rank(a) - rank(b) || newestCrashFirst(a, b) || byName(a.task_id, b.task_id));
 }
 
+/** Add to a task what has become of its instance in a later job. */
+function withRerun(task, reruns) {
+  const [, name, index] = task.task_id.match(/^(.+?)\.(\d+)(\.\d+)?(:[\w-]+)?$/) ?? [];
+  const found = reruns.find(({ group, indexes }) => group === name && indexes.some(([first, last]) => first <= index && index <= last));
+  return found ? { ...task, rerun: `rerun in job ${found.number}${found.state === "open" ? "" : `, ${found.state} there`}` } : task;
+}
+
 /** The section in which any task of a job can be found. */
-export function jobTasks(ui, job, recent) {
+export function jobTasks(ui, job, recent, reruns) {
   const wanted = parseFilter(ui.params.q, "state", "host");
   const params = { what: "tasks", id: job.id, state: wanted.state ?? "", hostname: wanted.host ?? "", words: wanted.words };
   const past = readPages(ui, params);
-  const rows = mergeTasks(job, past, recent, wanted);
+  const rows = mergeTasks(job, past, recent, wanted).map((task) => withRerun(task, reruns));
   return html`<section aria-label="Tasks of the job"><header><h2>Tasks</h2><p>${past.isPending ? "" : `${past.hasMore ? "the newest " : ""}${number(rows.length)}`}</p></header>
     <div class="tools">${filter(ui, 'id or item, "whole words", host:a417')}${stateChips(ui, ["failed", "running", "finished", "killed"])}</div>
     ${past.isPending && !rows.length ? nothing : taskList(ui, { rows }, "job")}${olderRows(past, "tasks")}</section>`;

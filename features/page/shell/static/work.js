@@ -6,16 +6,17 @@ import { isSmall, model, nowUs } from "./model.js";
 import { output } from "./output.js";
 import { RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, list } from "./parts.js";
 import { number, page, parseFilter, plural, roleName, since, span, stateChips, stateWord, table, to } from "./parts.js";
-import { placeFacts } from "./queue.js";
+import { pauseText, placeFacts, whyWaiting } from "./queue.js";
 import { measured, read, readPages, rowsOf } from "./reads.js";
 import { reportOf } from "./report.js";
-import { funnel, isLive, kinds, map, olderRows, problems, problemsOf, recentEvents, resourceColumns } from "./sections.js";
+import { isLive, kinds, map, noMatch, olderRows, problems, problemsOf, recentEvents, resourceColumns } from "./sections.js";
 import { jobTasks } from "./tasks.js";
 
 const MAX_ADDRESSES = 12;
 const MAX_NAMESPACES = 10;
 const MAX_ACTORS = 500;
 const ENDED_STATES = ["finished", "failed", "cancelled", "skipped"];
+const FILTER_KEYS = { owner: null, state: ["waiting", "running", "idle", ...ENDED_STATES] };
 const ended = (progress) => progress.done + progress.failed + progress.skipped;
 
 /** How a job is, as [sign, what there is to say beyond its state]. A problem's words are the leader's. */
@@ -26,7 +27,7 @@ function judge(f) {
   if (problem) return [problem.severity, problem.text];
   if (!f.connected) return ["away", "its scheduler is not connected"];
   if (!p) return [f.state, plural(f.tasks, "task") + (f.waiting ? `, ${number(f.waiting)} waiting` : "")];
-  if (p.paused === "held after a restore") return [f.state, p.running ? `${number(p.running)} running, ${p.paused}` : p.paused];
+  if (p.paused) return [f.state, `${p.running ? `${number(p.running)} running, ` : ""}${pauseText(f)}`];
   if (f.kind === "cron") return [p.running ? "running" : "scheduled", p.next_run_us ? `next run: ${clock(p.next_run_us, false)}` : "suspended"];
   if (f.kind !== "service") return [f.state, `${number(p.running)} running${f.waiting ? `, ${number(f.waiting)} waiting` : ""}`];
   if (p.outdated) return ["running", `updating to version ${p.version}`];
@@ -81,23 +82,18 @@ function findJobs(ui) {
   const lists = [];
   if (["", ...ENDED_STATES].includes(state)) {
     if (words) lists.push(readPages(ui, { what: "jobs", state, owner, ...byNameOrNumber(words) }));
-    lists.push(readPages(ui, { what: "jobs", state, owner }));
+    lists.push(readPages(ui, { what: "jobs", state, owner, words }));
   }
 
   const known = [...lists.flatMap((past) => past.rows), ...model.view.frameworks];
-  const matches = (job) =>
-    `${job.name} ${job.number} ${job.state} ${job.role} ${job.principal}`.toLowerCase().includes(words.toLowerCase()) &&
-    job.state.startsWith(state) &&
-    ["", job.principal].includes(owner) &&
-    (words || !job.ended || !job.cron_id); // a cron job's page lists its runs
-  const all = [...new Map(known.map((job) => [job.id, job])).values()].filter(matches);
+  const all = [...new Map(known.map((job) => [job.id, job])).values()];
   return { all, past: lists.find((past) => past.error || past.isPending || past.hasMore) ?? {} };
 }
 
 export function jobs(ui) {
   const { all, past } = findJobs(ui);
   const items = byNeed(all.filter((job) => [job.kind, undefined].includes(ui.params.kind)));
-  const active = model.view.frameworks.filter((f) => !f.ended);
+  const { frameworks: recent, total } = model.view;
   const columns = [
     ["Job", "minmax(110px,.8fr)", "", jobName],
     ["Kind", "70px", "", (f) => html`<small>${f.kind}</small>`],
@@ -108,14 +104,14 @@ export function jobs(ui) {
     ["Owner", "70px", "wide extra", (f) => f.principal],
     ...resourceColumns((f) => f.used),
   ];
-  const none = all.length || ui.params.q ? "Nothing matches." : noJobs;
+  const none = all.length || ui.params.q ? noMatch(ui, "Nothing matches.", FILTER_KEYS) : empty(noJobs);
   const present = [...new Set([...all.map((f) => f.kind), ui.params.kind].filter(Boolean))].sort();
   return page(
     "",
     "Jobs",
-    `${number(active.length)} active, with ${plural(active.reduce((sum, f) => sum + f.tasks, 0), "task")}`,
+    total > recent.length ? `the newest ${number(recent.length)} of ${number(total)}; a filter finds the others` : `${number(items.filter((f) => !f.ended).length)} active`,
     html`<div class="tools">${filter(ui, "name or number, owner:ann")}${stateChips(ui, ["running", "failed", "finished"])}${chips(ui, "Kind", "kind", [["", "all"], ...present.map((kind) => [kind, kind])])}</div>`,
-    items.length ? list(ui, { label: "Jobs", items, key: (f) => f.id, link: (f) => to("jobs", f.id), columns }) : empty(past.isPending ? "" : none),
+    items.length ? list(ui, { label: "Jobs", items, key: (f) => f.id, link: (f) => to("jobs", f.id), columns }) : past.isPending ? nothing : none,
     olderRows(past, "jobs"),
   );
 }
@@ -191,40 +187,41 @@ function scaleFacts({ min_copies, max_copies, per_copy_milli, value_milli, read_
 }
 
 export function job(ui) {
-  const { framework: f, funnels, tasks, stories, task } = model.view;
+  const { framework: f, tasks, task } = model.view;
   if (!f) return page("", ui.path[1], model.view.obstacle || "The cluster does not know this job, or you may not see it.");
   const p = f.progress;
   const hasProblem = ["critical", "warning"].includes(judge(f)[0]);
-  const { report, curves } = reportOf(ui, f);
-  const state = f.ended ? html`${stateWord(f.state)} ${since(f.since_us)} ago` : jobState(f);
-  const where = funnels.length
-    ? html`<h2>Where it could run</h2><p>coloured: the ${plural(funnels[0].among.length, "host")} that would fit it when empty</p>`
-    : html`<h2>Where it runs</h2><p>other work is grey</p>`;
-  const hosts = isSmall() || f.ended || f.kind === "cron" ? nothing : html`<section class="where"><header>${where}</header>${map(`Map of the hosts for ${f.name}`)}</section>`;
+  const { report, curves, latest, reruns } = reportOf(ui, f);
+  let state = f.ended ? html`${stateWord(f.state)} ${since(f.since_us)} ago` : jobState(f);
+  if (latest) state = html`${stateWord(latest.state)} with its rerun, <a href=${to("jobs", latest.number)}>job ${latest.number}</a>`;
+  const dependents = f.ended ? [] : rowsOf(read(ui, { what: "dependents", id: f.id }));
+  const dependent = (one, at) => html`${at ? ", " : ""}<a class="inline" href=${to("jobs", one.framework_id)}>${one.name} (${one.number})</a>`;
+  const hosts = isSmall() || f.ended || f.kind === "cron" ? nothing : html`<section class="where"><header><h2>Where it runs</h2><p>other work is grey</p></header>${map(`Map of the hosts for ${f.name}`)}</section>`;
   return page(
     "job",
     f.name,
     html`${f.kind === "cron" ? "cron job" : f.kind} ${f.number} ${hasProblem ? stateWord(judge(f)[0], "needs attention") : state}`,
     html`<div class="account">
       ${report}${problemsOf((one) => one.framework_id === f.id)}
-      ${funnels.length ? html`<div class="beside"><section>${funnels.map(funnel)}</section>${hosts}</div>` : nothing}
+      ${whyWaiting(ui, f)}
       ${curves}${f.kind === "actors" && !f.ended ? html`<section>${actorTable(ui, f)}</section>` : nothing}
-      ${f.kind === "cron" ? runs(ui, f) : jobTasks(ui, f, tasks.rows)}
+      ${f.kind === "cron" ? runs(ui, f) : jobTasks(ui, f, tasks.rows, reruns)}
       ${task ? output(ui, task, html`<h2>Output of <a class="inline" href=${to("tasks", f.id, task.task_id)}>${task.task_id}</a></h2>`) : nothing}
-      ${funnels.length ? nothing : hosts}
+      ${hosts}
     </div>
     <section class="facts" aria-label="Facts">
-      ${frameworkActions(ui, f)}${placeFacts(ui, f)}
+      ${frameworkActions(ui, { ...f, dependents })}${placeFacts(ui, f)}
       <dl>
         ${f.kind === "batch" ? fact("Ends in about", left(f)) : fact(f.kind === "cron" ? "Schedule" : "Progress", progress(f))}
         ${f.kind === "service" && p ? [fact("Addresses", addresses(ui, f)), fact("Version", rollout(f))] : nothing}
         ${p?.scaling ? scaleFacts(p.scaling) : nothing}
         ${fact("Run of", f.cron_id && html`<a class="inline" href=${to("jobs", f.cron_id)}>its cron job</a>`)}
+        ${fact("Awaited by", dependents.length > 0 && dependents.map(dependent))}
         ${fact("Ended", f.ended && clock(f.since_us))}
         ${resources(ui, f, tasks)}${fact("Role", roleName(f.role))}${fact("Owner", f.principal)}
       </dl>
       ${hasProblem ? nothing : command(commandLine(f.state === "waiting" && f.kind !== "cron" ? "why" : "show", `${f.number}`))}
-      ${definition(ui, f)}${recentEvents(stories)}
+      ${definition(ui, f)}${recentEvents(model.view, f.name)}
     </section>`,
   );
 }

@@ -168,12 +168,15 @@ def test_an_action_that_is_repeated_with_its_key_takes_effect_once_at_any_gatewa
         sim.run(30)
         return [exchange.status for exchange in exchanges]
 
+    def running() -> list[str]:
+        return sorted(task.task_id for task in first.actor.feed.mirror.state.tasks.values() if task.state == "RUNNING")
+
     assert restart(first, first, key="a") == [200, 503]
-    version = instruct(sim, shop)["version"]
+    assert running() == ["shop.0.2", "shop.1.2"]
     assert restart(second, key="a") == [200]
-    assert instruct(sim, shop)["version"] == version
+    assert running() == ["shop.0.2", "shop.1.2"]
     assert restart(second, key="b") == [200]
-    assert instruct(sim, shop)["version"] == version + 1
+    assert running() == ["shop.0.3", "shop.1.3"]
 
 
 @BOTH

@@ -127,7 +127,8 @@ def _words(step: Event, job: str, is_effect: bool) -> str:
         return f"{step['hostname']} {did}{times}{'' if what in ('added', 'disconnected', 'ready') else because}"
 
     if subject == "task":
-        did = what if what == "failed" else f"{'were' if count > 1 else 'was'} {what}"
+        were = "were" if count > 1 else "was"
+        did = what if what == "failed" else f"{were} {what}"
         where = f" on {hosts:,} hosts" if hosts > 1 else step["hostname"] and f" on {step['hostname']}"
         return f"{f'{count:,} tasks' if count > 1 else step['task_id']} of {jobs} {did}{where}{because}"
 

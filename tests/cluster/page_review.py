@@ -37,7 +37,7 @@ QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {
         "Stale file handle",
     ),
     "How far is the batch encode?": (("nav >> text=Jobs",), " of 400"),
-    "Why does nightly-etl not get more?": (("nav >> text=Jobs", "text=nightly-etl"), "of its limit of 3600"),
+    "Why does nightly-etl not get more?": (("nav >> text=Jobs", "text=nightly-etl"), "of its limit of 1200"),
     "Who leads, and are the masters well?": (("nav >> text=Masters",), "2 of 3 masters answering"),
     "What does cart print now?": ((("#search", "cart.0"), "#found >> text=cart.0.1"), "GET /cart/"),
     "Why is host200 out of service?": ((("#search", "host200"), "#found b:text('host200')"), "new memory"),

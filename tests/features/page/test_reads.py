@@ -122,3 +122,18 @@ def test_a_wait_and_a_host_are_explained_without_another_teams_names(key: str) -
     assert "shop" not in reason
     assert [row["kind"] for row in bench.read("bob", "why")] == ["host"]
     assert "shop" not in str(bench.read("bob", "why"))
+
+
+def test_the_page_of_an_unreachable_host_advises_about_that_host_and_no_other() -> None:
+    bench = Bench()
+    added = [bench.sim.add_agent("cpus:1;mem:16") for _ in range(4)]
+    bench.sim.run(1)
+    lost = [agent.agent_id for agent in added[:2]]
+    for agent in added[:2]:
+        agent.crash(machine=True)
+    bench.sim.until(lambda: len(bench.sim.leader.cluster.inactive_agents) == 2)
+
+    for agent_id in lost:
+        (problem,) = bench.read("cluster", "problems", host=agent_id)
+        assert problem["title"] == "2 hosts are unreachable"
+        assert problem["command"] == f"mesos-actor gone {agent_id}"

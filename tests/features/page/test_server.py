@@ -204,7 +204,8 @@ def test_long_lists_say_how_much_they_leave_out(monkeypatch: pytest.MonkeyPatch)
     events = view(sim, page, view="events", q="was submitted", limit="2")
 
     assert [(len(one["holders"]), one["holder_count"]) for one in (roles, *roles["custom"])] == [(2, 3), (2, 3)]
-    assert (len(events["stories"]), events["story_count"]) == (2, 3)
+    assert len(events["stories"]) == 2
+    assert events["story_count"] == 3
 
 
 def test_events_stand_under_their_cause() -> None:

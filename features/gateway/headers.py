@@ -12,8 +12,8 @@ _WEIGHT = re.compile(r"q\s*=\s*(\d+\.?\d*|\.\d+)", re.ASCII)  # Java writes `q=.
 def read_headers(lines: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
     """Return the headers in the form that `HttpRequest.headers` describes."""
     values: dict[str, list[str]] = {}
-    for name, value in lines:
-        values.setdefault(name.decode("latin-1").lower(), []).append(value.decode("latin-1").strip(" \t"))
+    for raw_name, raw_value in lines:
+        values.setdefault(raw_name.decode("latin-1").lower(), []).append(raw_value.decode("latin-1").strip(" \t"))
     headers = {name: ", ".join(parts) for name, parts in values.items()}
 
     # No parameter changes the meaning of a type that we read: JSON is always UTF-8 (RFC 8259, section 11).

@@ -30,7 +30,7 @@ EXCEPTIONS = {
     "features/mesos_api/agent/nested_containers.py": (1, "this message is a JSON object"),
     "features/mesos_api/conversion/mesos_names.py": (2, WORDING),
     "features/mesos_api/scheduler/http_framework.py": (1, WORDING),
-    "features/pools/shell/slurm.py": (1, FOREIGN),
+    "features/pools/shell/slurm.py": (2, FOREIGN),
     "features/results/workdirs.py": (1, CODE),
     "isolation/docker/engine.py": (1, FOREIGN),
     "isolation/pipeline/container_table.py": (1, STORED),

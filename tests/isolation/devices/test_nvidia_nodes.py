@@ -10,7 +10,7 @@ from mesos_actor.isolation.devices import nvidia_nodes
 from mesos_actor.isolation.devices.discovery import NVIDIA
 from mesos_actor.isolation.devices.nvidia_nodes import GpuFinder
 from mesos_actor.isolation.devices.selection import GpuSelection
-from tests.isolation.devices.test_isolator import Host
+from tests.isolation.devices.made_up_host import Host
 
 MODPROBE = """case "$*" in
   "-u -c 0") /bin/ln -s /dev/zero dev/nvidia-uvm;;
@@ -64,4 +64,5 @@ def test_a_card_is_given_out_once_the_program_is_installed(host: Host, monkeypat
 
     install(host, MODPROBE)
     counted = selection.count()
-    assert (counted.count, counted.fault) == (1, "")
+    assert counted.count == 1
+    assert not counted.fault

@@ -1,12 +1,17 @@
-"""The choice of the API's version. A real engine has only one range of versions, so a server pretends others."""
+"""The choice of the API's version. A real engine has only one range of versions, so a server pretends others.
+
+Like a real engine, that listens on a Unix socket, for which the package `docker` has a transport of its own.
+"""
 
 from __future__ import annotations
 
 import json
+import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler
+from socketserver import UnixStreamServer
 
 import pytest
 
@@ -18,14 +23,14 @@ def engine_with(oldest: str, newest: str, paths: list[str]) -> Iterator[Engine]:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             paths.append(self.path)
-            self.send_response(200)
+            self.send_response_only(200)
             self.end_headers()
             self.wfile.write(json.dumps({"Version": "N", "MinAPIVersion": oldest, "ApiVersion": newest}).encode())
 
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+    with tempfile.TemporaryDirectory() as folder, UnixStreamServer(f"{folder}/engine", Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         try:
-            with closing(Engine(f"tcp://127.0.0.1:{server.server_port}")) as engine:
+            with closing(Engine(f"unix://{folder}/engine")) as engine:
                 yield engine
         finally:
             server.shutdown()

@@ -5,3 +5,8 @@
 command. `programs` says what a session runs; for files and for other hosts' ports that is the source of `sftp_server`
 or `connector`, on whichever Python the task has.
 """
+
+import warnings
+
+# An older asyncssh names DSA, which we do not use. The warning would land in the standard error of the user's command.
+warnings.filterwarnings("ignore", "DSA is deprecated", module=r"asyncssh\.")

@@ -1,4 +1,8 @@
-"""What the providers ask of Slurm and EC2. scripts/checks/try-providers runs them against servers."""
+"""What the providers ask of Slurm and EC2. scripts/checks/try-providers runs them against servers.
+
+Slurm's commands fail here as the real ones do: with status 1 for every cause, and with the words that users have
+reported (facebookincubator/submitit#1659, mlr-org/batchtools#199). The states are those of squeue(1).
+"""
 
 from __future__ import annotations
 
@@ -7,21 +11,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
-from mesos_actor.features.pools.shell.calls import make_provider
-from mesos_actor.features.pools.shell.provider import PoolFacts, Provider, ProviderError
-from mesos_actor.features.pools.spec import PoolFile, read_pool
+from mesos_actor.features.pools.shell.provider import ProviderError
 from mesos_actor.protocol.errors import InvalidInput
-
-FILE = {"name": "spot", "resources": "cpus:1.5;mem:1024;gpus:2", "max": 3, "lifetime": "90s"}
-EC2 = {"region": "eu-west-1", "launch_template": "workers"}
-
-
-def provider(**keys: Any) -> Provider:
-    pool = read_pool(FILE | keys)
-    return make_provider(msgspec.json.decode(pool.file, type=PoolFile), PoolFacts("c1", "spot", pool.resources, 90, 60))
+from tests.features.pools.providers import EC2, provider
 
 
 @pytest.mark.parametrize(
@@ -151,16 +145,6 @@ def test_only_an_instance_with_all_three_marks_is_terminated(stubber: Any) -> No
     stubber.add_response("describe_instances", page("i-own", **own))
     stubber.add_response("terminate_instances", {}, {"InstanceIds": ["i-own"]})
     assert provider(ec2=EC2).terminate("a") == "i-own"
-
-
-@pytest.mark.slow
-def test_an_instance_is_terminated_by_its_id_as_soon_as_ec2_knows_that(stubber: Any) -> None:
-    """A new id may be unknown for a while ("Eventual consistency in the Amazon EC2 API")."""
-    stubber.add_client_error("terminate_instances", "InvalidInstanceID.NotFound")
-    stubber.add_response("terminate_instances", {}, {"InstanceIds": ["i-new"]})
-
-    assert provider(ec2=EC2).terminate("a", "i-new") is None
-    assert provider(ec2=EC2).terminate("a", "i-new") == "i-new"
 
 
 @pytest.mark.parametrize("code", ["InsufficientInstanceCapacity", "InvalidLaunchTemplateName.NotFound", "AuthFailure"])

@@ -1,9 +1,14 @@
-"""A small registry on loopback, which can be wrong in many ways."""
+"""A small registry on loopback, which can be wrong in many ways.
+
+Like the reference registry, it hides a manifest whose type the client does not accept (distribution/distribution#4385).
+A token can expire in the middle of a pull: by the "Token Authentication Specification", it need last only 60 s.
+"""
 
 from __future__ import annotations
 
 import base64
 import contextlib
+import math
 import threading
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -12,6 +17,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from tests.isolation.images.image_files import archive, blobs_of, member
 
+OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 LAYER = archive(member("file", bytes(range(256)) * 400))
 
 
@@ -22,6 +28,9 @@ class Registry:
         manifest, self.blobs = blobs_of([LAYER], packed=False, Cmd=["run"])
         self.tags = {"v1": manifest}
         self.token = ""
+        self.token_uses = math.inf
+        """The requests after which a token expires."""
+        self._uses = 0
         self.user: tuple[str, str] | None = None
         self.requests: list[tuple[str, str]] = []
         self.fault: Callable[[Any, str], bool] = lambda handler, path: False
@@ -67,18 +76,25 @@ class Registry:
         if parts.path == "/token":
             self.give_token(handler, parse_qs(parts.query))
             return
+        if self._uses >= self.token_uses:
+            self.token += "+"
+            self._uses = 0
         if self.token and handler.headers.get("Authorization") != f"Bearer {self.token}":
             challenge = f'Bearer realm="http://{self.host}/token",service="reg",scope="repository:team/app:pull"'
             handler.tell(401, b'{"errors":[{"code":"UNAUTHORIZED"}]}', WWW_Authenticate=challenge)
             return
+        self._uses += 1
         kind, _, name = parts.path.removeprefix("/v2/team/app/").partition("/")
         body = self.blobs.get(name) if kind == "blobs" else self.tags.get(name, self.blobs.get(name))
         if body is None:
             handler.tell(404, b'{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}')
             return
+        if kind == "manifests" and OCI_MANIFEST not in handler.headers.get("Accept", ""):
+            handler.tell(404, b'{"errors":[{"code":"MANIFEST_UNKNOWN","message":"OCI manifest found, not accepted"}]}')
+            return
         wanted = handler.headers.get("Range", "").removeprefix("bytes=").removesuffix("-")
         if wanted and kind == "blobs":
-            handler.tell(206, body[int(wanted) :])
+            handler.tell(206, body[int(wanted) :], Content_Range=f"bytes {wanted}-{len(body) - 1}/{len(body)}")
         else:
             handler.tell(200, body)
 

@@ -92,6 +92,14 @@ def test_token_is_fetched_and_used(pull: Pull, registry: Registry, user: tuple[s
     assert registry.requests[-1][1] == "Bearer t0ken"
 
 
+def test_token_that_expires_during_a_pull_is_renewed(pull: Pull, registry: Registry) -> None:
+    registry.token = "t0ken"
+    registry.token_uses = 1
+
+    assert pull().layers == (sha(LAYER),)
+    assert registry.requests[-1][1] == "Bearer t0ken++"
+
+
 def test_wrong_credentials_are_reported(pull: Pull, registry: Registry) -> None:
     registry.token, registry.user = "t0ken", USER
 

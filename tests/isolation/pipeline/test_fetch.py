@@ -49,7 +49,9 @@ NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the default one reads all ce
 
 
 class Server(TCPServer):
-    """Gives `responses` in order, and then the last one again."""
+    """Gives `responses` in order, and then the last one again. Real servers answer 202 while they prepare a file (RFC
+    9110, section 15.3.3), 503 when busy (15.6.4), and 522 from a CDN (google/go-containerregistry#1707).
+    """
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)

@@ -136,6 +136,11 @@ class Extensions:
         """Return the part that inherits from this class or protocol, if there is one."""
         return self._by_class.get(kind)
 
+    def find_all(self, kind: Callable[..., P]) -> list[P]:
+        """Return all parts that inherit from this class or protocol."""
+        parts: list[Any] = self.parts
+        return [part for part in parts if any(base is kind for base in type(part).__mro__)]
+
     def get(self, kind: type[P]) -> P:
         """Return the part of this class. Raises InternalError if it has not been added."""
         part = self.find(kind)

@@ -210,7 +210,7 @@ class Operators(TermPart):
             self.conditions.all,
             elected_us=self.term.since_us,
             supply=self.extensions.find(HostSupply),
-            problem_source=self.extensions.find(ProblemSource),
+            problem_sources=self.extensions.find_all(ProblemSource),
             outage_until_us=self.failures.outage_until_us,
             wall_clock=ctx.wall_clock(),
             behind_since_us=self.lag.lasting_since_us(ctx),

@@ -31,6 +31,7 @@ from mesos_actor.features.gateway.metrics.metered_master import MeteredMaster
 from mesos_actor.features.gateway.shell.port_sharing.relay_port import RelayPort
 from mesos_actor.features.history.shell.database import FileDatabase
 from mesos_actor.features.history.shell.port import HistoryPort, NoHistoryPort, Retention
+from mesos_actor.features.jobs.hosting.mail_problems import MailProblems
 from mesos_actor.features.jobs.hosting.notifier import Notifier
 from mesos_actor.features.jobs.shell.mail import NoticesPort
 from mesos_actor.features.jobs.shell.port import SchedulersPort
@@ -187,8 +188,9 @@ class MasterAssembly:
         runtime.add_port("schedulers", schedulers)
         runtime.add_port("providers", ProvidersPort(lambda: self._transport().keys, self._master_addresses))
         if self.config.mail_program:
-            runtime.add_port("notices", NoticesPort(str(self.config.mail_program)))
-            runtime.add_port("mail", MailPort(str(self.config.mail_program)))
+            notices = NoticesPort(str(self.config.mail_program))
+            runtime.add_port("notices", notices)
+            runtime.add_port("mail", MailPort(notices.post))
         runtime.spawn("master", partial(self._master, runtime, LeaderFailures()))
 
     def _master_addresses(self) -> tuple[str, ...]:
@@ -200,7 +202,7 @@ class MasterAssembly:
         settings = self.config.master
         extensions = MASTER_EXTENSIONS
         if self.config.mail_program:
-            extensions = (*extensions, Notifier, Mailer)
+            extensions = (*extensions, Notifier, Mailer, MailProblems)
 
         process = MasterProcess(
             keeps_history=self._history is not None,

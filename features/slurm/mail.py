@@ -25,7 +25,7 @@ _ALL = ("BEGIN", "END", "FAIL", "INVALID_DEPEND", "REQUEUE", "STAGE_OUT")
 _PERCENTS = {"TIME_LIMIT_50": 50, "TIME_LIMIT_80": 80, "TIME_LIMIT_90": 90}
 _TYPES = (*_ALL, "TIME_LIMIT", *_PERCENTS, "ARRAY_TASKS")
 JOB_TIMEOUT_S = 300
-"""The time limit for sending the mails of one change of one job. Then the next job has its turn."""
+"""The time limit for writing the mails of one change of one job. Then the next job has its turn."""
 
 
 class Mail(NamedTuple):

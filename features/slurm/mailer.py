@@ -25,7 +25,7 @@ from mesos_actor.protocol.messages.registry import ClusterRecords, Command, Fram
 from mesos_actor.protocol.senders import Sender
 
 PORT = local("mail")
-"""The address of the port that runs the mail program."""
+"""The address of the port that writes the mails, and passes them to the outbox."""
 COLLECT_US = SECOND_US
 """How long changes of jobs are collected before their mails are sent."""
 CLOCK_US = 30 * SECOND_US
@@ -33,8 +33,8 @@ CLOCK_US = 30 * SECOND_US
 MAX_BATCH_BYTES = 4 << 20
 """The size above which one SendMail takes no further change."""
 MAX_WATCHED_BYTES = 256 << 20
-"""Limit on the memory of the jobs that are watched for mail. Ended jobs stay until their turn, so a mail program that
-is too slow would let them add up.
+"""Limit on the memory of the jobs that are watched for mail. Ended jobs stay until their turn, so a port that is
+too slow would let them add up.
 """
 
 

@@ -479,3 +479,23 @@ class SendNotice(Message, frozen=True):
     owner: Id[str]
     outcome: Text
     problem: ProblemNotice | None = None
+
+
+class MailFailure(Value, frozen=True):
+    """The undelivered mails of one owner, with the job and the cause of one of them."""
+
+    owner: Id[str]
+    job_number: int
+    reason: Id[str]
+    output: Id[str]
+    """The end of what the mail program has printed."""
+    since_us: int
+    count: int = 1
+    is_lost: bool = False
+    """Whether they have been given up. Otherwise they are tried again."""
+
+
+class ReportMail(Message, frozen=True):
+    """The message of the port `notices` to its master about all mails that have failed. There is no answer."""
+
+    failures: Few[MailFailure] = ()

@@ -107,6 +107,12 @@ def run_operator_program(
     return ProgramEnd(status, f"exit status {status}" if status else "", tail)
 
 
+def read_end(output: IO[bytes]) -> str:
+    """Return the end of what a program has written to this file."""
+    start = max(0, os.fstat(output.fileno()).st_size - TAIL_BYTES)
+    return os.pread(output.fileno(), TAIL_BYTES, start).decode(errors="replace").strip()
+
+
 def _await_exit(process: subprocess.Popen[bytes], deadline_s: float) -> tuple[bool, bytes]:
     """Return whether the process has exited in time, and the end of its output. It stays unreaped. The pipe's end is
     not awaited: a helper in the background may keep the pipe open.

@@ -18,6 +18,7 @@ from mesos_actor.actors.master_parts.leader_term import PARTS
 from mesos_actor.features.agent_extensions import AGENT_EXTENSIONS
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
+from mesos_actor.features.jobs.hosting.mail_problems import MailProblems
 from mesos_actor.features.jobs.hosting.runner import SchedulerRunner
 from mesos_actor.features.mesos_api import gateway, http_agent
 from mesos_actor.features.mesos_api.scheduler.http_framework import HttpFramework
@@ -54,7 +55,7 @@ def _port_modules() -> Iterator[ModuleType]:
 
 def test_it_is_declared_who_may_send_each_message() -> None:
     """A handler that names no sender, or a message that nobody takes, would be a hole that nobody sees."""
-    master_parts = (master.Master, *PARTS, *MASTER_EXTENSIONS, Mailer)
+    master_parts = (master.Master, *PARTS, *MASTER_EXTENSIONS, Mailer, MailProblems)
     framework = driver.FrameworkActor(Framework(), SETTINGS.masters)
     handlers = [*agent.Agent(SETTINGS)._parts.messages.values(), *framework._parts.messages.values()]
     composed = [type(handler.__self__) for _, handler in handlers if isinstance(handler, MethodType)]

@@ -102,7 +102,7 @@ class View(msgspec.Struct, frozen=True):
     """The masters' conditions."""
     elected_us: int = 0
     supply: HostSupply | None = None
-    problem_source: ProblemSource | None = None
+    problem_sources: Sequence[ProblemSource] = ()
     outage_until_us: int = 0
     """The approximate time until which the leader gives up no agent, because most have fallen silent at once."""
     wall_clock: WallClock = WallClock()

@@ -91,8 +91,8 @@ def problems(view: View) -> list[Problem]:
         if framework.job is not None and framework.job.properties.has_service_instances:
             found += of_loopback(framework)
             found += of_image_volumes(framework)
-    if view.problem_source is not None:
-        found += view.problem_source.problems(view.viewer.principal)
+    for source in view.problem_sources:
+        found += source.problems(view.viewer.principal)
     if finder.is_cut_short:
         found.append(_UNEXAMINED)
     found.sort(key=lambda problem: problem.severity != "critical")

@@ -55,7 +55,7 @@ START_OPTIONS = {
     ),
     "mail-program": (
         "FILE",
-        "On a master: the program that sends mail for --notify and sbatch, such as /usr/bin/mail.",
+        "On a master: the program that sends mail for --notify and sbatch, as FILE -s SUBJECT ADDRESSES.",
     ),
     "otlp-endpoint": ("URL", "On a master: export a trace of each task to this OTLP/HTTP receiver."),
     "work-dir": ("DIR", "Where state and sandboxes are kept."),

@@ -12,12 +12,10 @@ from typing import ClassVar, NamedTuple, Protocol
 
 from mesos_actor.protocol.messages.hosts import ProviderVerdict
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.runtime.system.operator_programs import run_operator_program
+from mesos_actor.runtime.system.operator_programs import read_end, run_operator_program
 
 MAX_OUTPUT_BYTES = 4 << 20
 """The most output that a provider's program may print."""
-MAX_ERROR_BYTES = 4 << 10
-"""How much of the end of a failed program's output is read for the error."""
 
 
 class ProviderError(Exception):
@@ -96,7 +94,7 @@ def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, s
             raise ProviderRefused(f"{argv[0]}: {error.strerror}") from None
 
         if failure:
-            words = _read_end(errors.fileno()) or _read_end(output.fileno())
+            words = read_end(errors) or read_end(output)
             error_class = ERRORS_BY_STATUS.get(status, ProviderError)
             raise error_class(f"{words} ({failure})" if words else failure)
 
@@ -105,8 +103,3 @@ def run_program(argv: Sequence[str], timeout_s: float, variables: Mapping[str, s
     if len(printed) > MAX_OUTPUT_BYTES:
         raise ProviderError(f"the provider printed more than {MAX_OUTPUT_BYTES >> 20} MiB")
     return printed.decode(errors="replace")
-
-
-def _read_end(descriptor: int) -> str:
-    start = max(0, os.fstat(descriptor).st_size - MAX_ERROR_BYTES)
-    return os.pread(descriptor, MAX_ERROR_BYTES, start).decode(errors="replace").strip()

@@ -36,7 +36,7 @@ INTERNAL = {
     "bridge": "nodes.bridge.main",
     "keeper": "nodes.keeper.main",
     "server": "steps.server.main",
-    "mail": "mail.delivery.main",
+    "mail": "mail.letters.main",
     "usage": "nodes.usage.main",
     "shepherd": "steps.shepherd.main",
 }

@@ -17,7 +17,7 @@ from mesos_actor.features.slurm.listing import SlurmJobRow
 from mesos_actor.features.slurm.mail import mails_due, parse_mail_types
 from mesos_actor.features.slurm.mailer import Mailer
 from mesos_actor.features.slurm.options import directives
-from mesos_actor.features.slurm.shell.mail.delivery import subject_of
+from mesos_actor.features.slurm.shell.mail.letters import subject_of
 from mesos_actor.protocol.ids import Address, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.jobs import MailSent, SendMail

@@ -11,14 +11,21 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.features.jobs.hosting.outbox import Letter
 from mesos_actor.features.jobs.shell import mail
 from mesos_actor.features.pools.shell.provider import ProviderError, run_program
 from mesos_actor.runtime.system import operator_programs
 from mesos_actor.runtime.system.operator_programs import run_operator_program
 from tests.patience import PATIENCE_S
 
+
+def run_mailer(path: str) -> None:
+    failure = mail.run_mail_program(path, Letter("ann", 1, "ann@example.org", "subject", "", {}))
+    raise subprocess.SubprocessError(failure)
+
+
 RUNNERS: dict[str, Callable[[str], object]] = {
-    "mail": lambda path: mail.run_mail_program(path, "subject", "ann@example.org", {}),
+    "mail": run_mailer,
     "pool": lambda path: run_program([path], PATIENCE_S),
 }
 

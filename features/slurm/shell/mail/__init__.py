@@ -1,1 +1,1 @@
-"""Runs the mail program of the operator on the leading master."""
+"""Writes the mails about Slurm jobs, on the leading master."""

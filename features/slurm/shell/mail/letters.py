@@ -1,13 +1,17 @@
-"""Calls the mail program as Slurm calls its MailProg: `PROGRAM -s SUBJECT RECIPIENTS`, with an empty body."""
+"""Writes the mails that Slurm would give its MailProg: a subject and variables, with an empty body."""
 
 from __future__ import annotations
 
 import json
 import signal
 import sys
+from collections import Counter
+from collections.abc import Iterator
 from itertools import islice
 
-from mesos_actor.features.jobs.shell.mail import run_mail_program
+import msgspec
+
+from mesos_actor.features.jobs.hosting.outbox import MAX_WAITING, Letter
 from mesos_actor.features.jobs.specs.notify import are_addresses
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME
 from mesos_actor.features.slurm.listing import SlurmJobRow
@@ -76,15 +80,15 @@ def _variables(mail: Mail) -> dict[str, str]:
     return {name: formats.text_of(value) for name, value in values.items()}
 
 
-def _send_mails(program: str, before: SlurmJobRow, after: SlurmJobRow) -> None:
-    """Raises OSError, SubprocessError, ValueError."""
+def _write_letters(before: SlurmJobRow, after: SlurmJobRow) -> Iterator[Letter]:
+    """Raises ValueError."""
     recipients = after.request.mail_user or after.user
     if not are_addresses(recipients):
         raise ValueError("its --mail-user is no list of addresses")
 
     due = mails_due(before, after)
     for mail in islice(due, MAX_MAILS):
-        run_mail_program(program, formats.text_of(subject_of(mail)), recipients, _variables(mail))
+        yield Letter(after.owner, after.number, recipients, formats.text_of(subject_of(mail)), "", _variables(mail))
 
     if next(due, None):
         raise ValueError(f"only {MAX_MAILS} of its mails were sent")
@@ -95,13 +99,18 @@ def _give_up(_signal: int, _frame: object) -> None:
 
 
 def main() -> int:
-    """Send the mails for `SendMail.changes`, which are the lines of the input. The last argument is the program."""
+    """Print a line of JSON for each mail of `SendMail.changes`, which are the lines of the input."""
+    counts: Counter[str] = Counter()
     signal.signal(signal.SIGALRM, _give_up)
     for line in sys.stdin.buffer:
         before, after = json.loads(line)
         signal.alarm(JOB_TIMEOUT_S)
         try:
-            _send_mails(sys.argv[-1], SlurmJobRow(before), SlurmJobRow(after))
+            for letter in _write_letters(SlurmJobRow(before), SlurmJobRow(after)):
+                counts[letter.owner] += 1
+                if counts[letter.owner] > MAX_WAITING:  # the master reads all of them into its memory
+                    raise ValueError(f"more than {MAX_WAITING:,} mails of its owner are due at once")
+                sys.stdout.buffer.write(msgspec.json.encode(letter) + b"\n")
         except Exception as error:  # noqa: BLE001 - whatever one user's job holds, the others must get their mail
             print(f"job {id_number(after['framework_id'])}: {error}", file=sys.stderr)
         signal.alarm(0)

@@ -234,7 +234,8 @@ def _about_files(scene: Scene, job: MirroredFramework, query: dict[str, str], le
     if not visibility.may_read_sandbox(job.row.info, task.role):
         raise CallError(403, "Only the task's owner, its team and operators may read its files")
     if query["what"] == "files":
-        return _Question(agent, ListFiles(UNSET, task.framework_id, task.container_id, path, after, task.agent_id))
+        listing = ListFiles(UNSET, task.framework_id, task.container_id, path, after, task.agent_id, exact_names=True)
+        return _Question(agent, listing)
 
     request = ReadFile(task.container_id, task.framework_id, CURVE, 0, PIECE_BYTES, agent_id=task.agent_id)
     if query["what"] == "curve":

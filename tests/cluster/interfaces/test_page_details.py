@@ -25,6 +25,12 @@ printf 'spinning\033[2K\033[1Gready\n'
 printf 'old\nlast\n\033[2Anew\033[K\n\033[1B'
 echo end
 """
+FILES = r"""
+mkdir runs; echo weights >runs/7.pt; ln -s runs latest; ln -s runs/7.pt best; ln -s /etc/hostname outside
+echo latin >"$(printf 'caf\351.txt')"; echo saved
+"""
+LONG_NAME = "imagenet-resnet50-learning-rates"
+FOLDER = "/datasets/imagenet/2027-01/preprocessed/train/shards"
 SERVICE = 'name = "{}"\ninstances = 0\nshell = "true"'
 
 
@@ -37,11 +43,15 @@ def lab(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterato
         cluster.write_file("password", cluster.ok("init", "--http", "cluster").strip())
         for name in ("web", "api"):
             cluster.ok("service", "apply", cluster.write_file(f"{name}.toml", SERVICE.format(name)))
-        scripts = {"log": LOG, "codes": CODES}
+        scripts = {"log": LOG, "codes": CODES, "files": FILES}
         for name, script in scripts.items():
             cluster.batch(name, shell=script, group=name)
-        for name in scripts:
-            cluster.ok("wait", name)
+        items = [f"{FOLDER}/part-{number}.tar" for number in range(2)]
+        cluster.ok("submit", "--name", LONG_NAME, "--cpus", "0.1", "--each", "--", "false", ":::", *items)
+        cluster.batch("running", shell="sleep 999", group="running")
+        for name in (*scripts, LONG_NAME):
+            cluster.cli("wait", name)
+        cluster.ok("quota", "set", "research/vision", "--limit", "cpus:3;mem:512", "--guarantee", "cpus:1")
         for name in ("alice", "bob"):
             invitation = cluster.ok("invite", "user", name, "--users", ":agent").split()[-1]
             cluster.ok("join", invitation, *as_user(cluster, name))
@@ -178,6 +188,23 @@ def test_a_double_click_sends_an_action_once(tab: Any) -> None:
     assert sent == ["restart"]
 
 
+def test_an_action_whose_answer_was_lost_is_sent_again_with_the_same_key(tab: Any) -> None:
+    addresses = []
+    tab.on("request", lambda request: request.method == "POST" and addresses.append(request.url))
+    tab.route("**/action?*", lambda route: route.abort(), times=1)
+    tab.goto("#/jobs/api")
+    for is_lost in (True, False):
+        tab.get_by_role("group", name="Actions").get_by_role("button", name="Restart").click()
+        if is_lost:
+            tab.click("#confirm .confirm")
+            tab.get_by_text("whether the request was carried out is not known").wait_for()
+        tab.click("#confirm .confirm")
+        tab.locator("#confirm form").wait_for(state="detached")
+
+    lost, repeated, further = addresses
+    assert lost == repeated != further  # the server applies each key once
+
+
 @pytest.mark.parametrize(
     ("view", "action", "text", "most"),
     [("jobs/web", "Scale", "", "2,147,483,648"), ("hosts/h1", "Drain", "9" * 30, "31,536,000")],
@@ -246,3 +273,63 @@ def test_output_is_shown_as_a_terminal_would(tab: Any) -> None:
         return lines.all.map((line) => line.text);
     }"""
     assert tab.evaluate(by_bytes, "\x1b]0;tïtle\x1b\\ä\x1b(B\x1b[38:5:196mb\n") == ["äb"]
+
+
+def test_files_follow_links_save_any_name_and_let_back_go_up(tab: Any) -> None:
+    def save(name: str) -> tuple[str, str]:
+        with tab.expect_download() as saved:
+            tab.get_by_role("button", name=name, exact=True).click()
+        return saved.value.suggested_filename, Path(saved.value.path()).read_text()
+
+    open_task(tab, "files.0")
+    tab.get_by_role("button", name="Files", exact=True).click()
+    assert save("best") == ("best", "weights\n")
+    assert save("caf%e9.txt") == ("caf%e9.txt", "latin\n")
+    tab.get_by_role("button", name="outside").click()
+    tab.get_by_text("it leads out of the sandbox").wait_for()
+
+    tab.get_by_role("button", name="latest").click()
+    assert save("7.pt") == ("7.pt", "weights\n")
+    tab.go_back()
+    tab.get_by_role("button", name="runs/").wait_for()
+    tab.go_back()
+    tab.get_by_role("log").wait_for()
+    assert tab.inner_text("h1") == "files.0"
+
+
+# -- the layout
+
+IS_READABLE = """element => {
+    const range = document.createRange();
+    range.selectNodeContents(element);
+    const text = range.getBoundingClientRect();
+    for (let box = element; box; box = box.parentElement) {
+        const { right, bottom } = box.getBoundingClientRect();
+        const cuts = getComputedStyle(box).overflow !== "visible";
+        if (cuts && (text.right > right + 1 || text.bottom > bottom + 3)) return false;
+    }
+    return text.width > 0 && text.right <= innerWidth;
+}"""
+"""Whether none of the element's text is cut off, or needs scrolling."""
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_names_items_reasons_and_limits_can_be_read(lab: Cluster, tab: Any, width: int, tmp_path: Path) -> None:
+    tab.set_viewport_size({"width": width, "height": 900})
+    tab.goto("about:blank")
+    tab.goto(typed(lab, "page", "--link"))
+    tab.get_by_role("button", name="Sign out").wait_for()
+    views = {
+        "jobs": [".named:has-text('imagenet') .lines", ".named:has-text('imagenet') small"],
+        f"jobs/{LONG_NAME}": [f".list >> text=part-{number}.tar" for number in range(2)],
+        "hosts/h1": [".list:has-text('of 16 MiB') >> text=Command exited with status 1"],  # beside the measured use
+        "roles": ["text=cpus: 0 of 3", "text=mem: 0 of 512 MiB", "text=Sign out"],
+    }
+    for view, selectors in views.items():
+        tab.goto(f"#/{view}")
+        for selector in selectors:
+            tab.locator(selector).first.scroll_into_view_if_needed()
+        tab.screenshot(path=tmp_path / f"{view.replace('/', '-')}.png")
+        tab.evaluate("document.querySelectorAll('*').forEach((box) => (box.scrollLeft = 0))")
+        for selector in selectors:
+            assert tab.locator(selector).first.evaluate(IS_READABLE), selector

@@ -4,7 +4,7 @@ import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { model } from "./model.js";
 import { command, commandLine, jobNumber, number, plural, sign, taskWords } from "./parts.js";
 import { problems } from "./sections.js";
-import { act } from "./stream.js";
+import { act, randomDigits } from "./stream.js";
 
 const DONE_MS = 8000;
 
@@ -84,7 +84,7 @@ const dialog = () => document.querySelector("#confirm");
 
 function ask(ui, action) {
   const values = Object.fromEntries((action.fields ?? []).map(([name, , , value]) => [name, value]));
-  asked = { ...action, values, entered: "", mistake: "", isSent: false, refusal: "" };
+  asked = { ...action, values, key: randomDigits(), entered: "", mistake: "", isSent: false, refusal: "" };
   ui.redraw();
 }
 
@@ -93,7 +93,8 @@ async function send(ui, event) {
   if (!asked || asked.isSent) return; // the button is disabled only when the page is next painted
   const own = Object.assign(asked, { isSent: true, refusal: "" });
   ui.redraw();
-  const refusal = await act({ ...own.body, ...own.values });
+  const { refusal, isFinal } = await act({ ...own.body, ...own.values }, own.key);
+  if (isFinal) own.key = randomDigits(); // the old key would only get the same refusal again
   Object.assign(own, { isSent: !refusal, refusal });
   if (!refusal || asked !== own) {
     done = html`${sign(refusal ? "critical" : "good")} ${refusal ? `${refusal}:` : "Accepted:"} <code>${commandLine(...own.words(own.values))}</code>`;

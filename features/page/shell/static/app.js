@@ -53,11 +53,18 @@ const ui = {
   },
   /** Change parameters of the address; an empty value removes one. */
   set(changes, keepsScroll = false) {
+    history.replaceState(null, "", ui.address(changes));
+    route("q" in changes ? TYPING_MS : 0, keepsScroll);
+  },
+  /** Like `set`, but as a step that the browser's Back undoes. */
+  go(changes) {
+    location.hash = ui.address(changes);
+  },
+  address(changes) {
     const pages = "q" in changes ? "" : ui.params.pages;
     const params = Object.entries({ ...ui.params, pages, ...changes }).filter(([, value]) => value);
     const query = new URLSearchParams(params).toString().replaceAll("%3A", ":").replaceAll("%2F", "/");
-    history.replaceState(null, "", `${location.hash.split("?")[0] || "#/"}${query && `?${query}`}`);
-    route("q" in changes ? TYPING_MS : 0, keepsScroll);
+    return `${location.hash.split("?")[0] || "#/"}${query && `?${query}`}`;
   },
   toEnd() {
     ui.following = true;

@@ -219,12 +219,12 @@ function roleTable(ui) {
       html`<span class="roll">${bar(parts, Math.max(model.summary.capacity[ui.kind], limit ?? 0), words)}${words}</span>`,
       limitLines(limits, consumed),
       [amountLines(user_limits), Object.entries(user_consumed).map(([user, own]) => limitLines(user_limits, own, user))],
-      amountLines(guarantees), number(weight_milli / 1000),
+      amountLines(guarantees), html`<span>${number(weight_milli / 1000)}</span>`,
     ];
   };
   const heads = [["Role"], [RESOURCES[ui.kind]], ["Limit"], ["Each user"], ["Guarantee"], ["Weight", "num"]];
   const sorted = [...all.values()].sort((a, b) => byName(a.role.replaceAll("/", " "), b.role.replaceAll("/", " ")));
-  return html`${table("Roles", heads, sorted.map(cells))}${cutNote(shares, "shares")}${cutNote(quotas, "quota list")}`;
+  return html`<div class="stacked">${table("Roles", heads, sorted.map(cells))}</div>${cutNote(shares, "shares")}${cutNote(quotas, "quota list")}`;
 }
 
 export function roles(ui) {

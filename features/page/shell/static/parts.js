@@ -133,12 +133,21 @@ export const fact = (name, value) => (value === "" || value === undefined || val
 /** `heads` are [title, class]. The first cell of a row is its heading. */
 export const table = (label, heads, rows) => html`<div class="scroll" tabindex="0" role="region" aria-label=${label}><table>
   <thead><tr>${heads.map(([title, kind]) => html`<th class=${kind ?? ""}>${title}</th>`)}</tr></thead>
-  <tbody>${rows.map((cells) => html`<tr>${cells.map((cell, c) => (c ? html`<td class=${heads[c][1] ?? ""}>${cell}</td>` : html`<th>${cell}</th>`))}</tr>`)}</tbody></table></div>`;
+  <tbody>${rows.map((cells) => html`<tr>${cells.map((cell, c) => (c ? html`<td class=${heads[c][1] ?? ""} data-title=${heads[c][0]}>${cell}</td>` : html`<th>${cell}</th>`))}</tr>`)}</tbody></table></div>`;
 
 /** A task's id that is cut in its middle if it must be, because ids differ at their ends. */
 export function taskName(id) {
   const at = id.search(/(\.\d+)+(:[\w-]+)?$|.{1,6}$/);
   return html`<span class="unseen">${id}</span><span class="cut" aria-hidden="true" title=${id}><span>${id.slice(0, at)}</span>${id.slice(at)}</span>`;
+}
+
+/** Returns a template for any of these items. What all of them begin with, such as a folder, is cut first. */
+export function itemName(items) {
+  const [first] = items;
+  let length = first.length;
+  for (const item of items) while (!item.startsWith(first.slice(0, length))) length -= 1;
+  const shared = first.slice(0, length).replace(/[^\s/]*$/, "");
+  return (item) => item && html`<code class="cut"><span>${shared}</span><b>${item.slice(shared.length)}</b></code>`;
 }
 
 export const empty = (text) => html`<p class="empty">${text}</p>`;
@@ -150,10 +159,10 @@ export const filter = (ui, hint, name = "q") =>
   html`<input class="filter" type="search" placeholder=${hint} aria-label="Filter: ${hint}" .value=${ui.params[name] ?? ""}
     @input=${(event) => ui.set({ [name]: event.target.value })} autocomplete="off" spellcheck="false" />`;
 
-/** Buttons that set the parameter `name` to one of `choices`, which are [value, label]. */
-export const chips = (ui, label, name, choices) =>
+/** Buttons that set the parameter `name` to one of `choices`, which are [value, label]. `change` is `ui.set` or `ui.go`. */
+export const chips = (ui, label, name, choices, change = ui.set) =>
   html`<div class="chips" role="group" aria-label=${label}>${choices.map(
-    ([value, text]) => html`<button aria-pressed=${(ui.params[name] ?? "") === value} @click=${() => ui.set({ [name]: value })}>${text}</button>`,
+    ([value, text]) => html`<button aria-pressed=${(ui.params[name] ?? "") === value} @click=${() => change({ [name]: value })}>${text}</button>`,
   )}</div>`;
 
 /** Buttons that add `state:…` to the filter, or remove it. */
@@ -190,10 +199,10 @@ function steady(items, key) {
 
 /**
  * A table of any length, of which only the visible rows are in the document. `columns` are [title, width, class, cell],
- * and `cell(item)` gives a template. The first cell is the row's link.
+ * and `cell(item)` gives a template. The first cell is the row's link. `whole(item)` gives the texts that may be cut, for a tooltip.
  */
-export function list(ui, { label, columns, items, key, link }) {
-  const high = innerWidth <= 720 ? 58 : 36;
+export function list(ui, { label, columns, items, key, link, whole = () => [] }) {
+  const high = innerWidth <= 720 ? 62 : 40;
   const rows = steady(items, key);
   const from = Math.max(0, Math.floor(scroll.top / high) - 8);
   const seen = rows.slice(from, from + Math.ceil(innerHeight / high) + 16);
@@ -208,7 +217,7 @@ export function list(ui, { label, columns, items, key, link }) {
     <div class="row head" role="row">${columns.map(([title, , kind]) => html`<span role="columnheader" class=${kind}>${title}</span>`)}</div>
     <div role="rowgroup" style="height:${rows.length * high}px;padding-top:${from * high}px">
       ${repeat(seen, key, (item, i) => html`<div class="row" role="row" aria-rowindex=${from + i + 2}>
-        ${columns.map(([, , kind, cell], c) => html`<span role="cell" class=${kind}>${c ? cell(item) : html`<a data-row href=${link(item)}>${cell(item)}</a>`}</span>`)}
+        ${columns.map(([, , kind, cell], c) => html`<span role="cell" class=${kind}>${c ? cell(item) : html`<a data-row href=${link(item)} title=${whole(item).filter(Boolean).join("\n") || nothing}>${cell(item)}</a>`}</span>`)}
       </div>`)}
     </div>
   </div>`;

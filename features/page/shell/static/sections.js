@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { KINDS, isSmall, model } from "./model.js";
-import { RESOURCES, amount, bytes, chips, clock, command, empty, filtered, list, number, plural, roleName, sign, since, stateWord, taskName, to } from "./parts.js";
+import { RESOURCES, amount, bytes, chips, clock, command, empty, filtered, itemName, list, number, plural, roleName, sign, since, stateWord, taskName, to } from "./parts.js";
 import { measured } from "./reads.js";
 
 /** The page on which a problem belongs, and the address of its subject. */
@@ -113,20 +113,23 @@ export function taskList(ui, { rows, total }, about) {
     const now = isLive(task) && use.has(task.container_id) && text(use.get(task.container_id));
     return isLive(task) ? html`${now || "–"} <small>of ${amount(task.resources[kind], kind)}</small>` : "";
   };
+  const items = rows.map((task) => task.item).filter(Boolean);
+  const item = items.length > 0 && itemName(items);
   const columns = [
-    ["Task", about === "job" ? "minmax(100px,1fr)" : "minmax(130px,1.6fr)", "", (task) => taskName(task.task_id)],
-    about !== "job" && ["Job", "minmax(90px,1fr)", "wide", (task) => html`<a href=${to("jobs", task.framework_id)}>${task.framework}</a>`],
-    rows.some((task) => task.item) && ["Item", "minmax(110px,1.8fr)", "item", (task) => html`<code>${task.item}</code>`],
+    ["Task", about ? "minmax(100px,1fr)" : "minmax(130px,1.6fr)", "", (task) => taskName(task.task_id)],
+    about !== "job" && ["Job", "minmax(80px,1fr)", "wide lines", (task) => html`<a href=${to("jobs", task.framework_id)}>${task.framework}</a>`],
+    item && ["Item", "minmax(110px,1.8fr)", "item", (task) => item(task.item)],
     ["Since", "76px", "num", (task) => since(task.since_us)],
-    ["State", "minmax(110px,2.8fr)", "second", (task) => stateWord(task.state, html`${task.state}<span class="why">${task.rerun ?? task.message}</span>`)],
+    ["State", "minmax(160px,2.8fr)", "second lines", (task) => stateWord(task.state, html`${task.state} <span class="why">${task.rerun ?? task.message}</span>`)],
     about !== "host" && ["Host", "minmax(70px,.7fr)", "wide", (task) => html`<a href=${to("hosts", task.agent_id)}>${task.host}</a>`],
-    !about && ["Role", "130px", "wide extra", (task) => roleName(task.role)],
-    ...(use.size ? [["CPUs used", "84px", "num wide", used(0, (now) => now.cpus !== null && number(now.cpus))], ["Memory used", "140px", "num wide extra", used(1, (now) => bytes(now.bytes))]] : []),
+    !about && ["Role", "100px", "wide extra", (task) => roleName(task.role)],
+    ...(use.size ? [["CPUs used", "76px", "num wide", used(0, (now) => now.cpus !== null && number(now.cpus))], ["Memory used", "130px", "num wide extra", used(1, (now) => bytes(now.bytes))]] : []),
     !use.size && rows.some((task) => task.peak_bytes) && ["Peak memory", "90px", "num wide extra", (task) => (task.peak_bytes ? bytes(task.peak_bytes) : "")],
     ...(about === "job" ? [] : resourceColumns((task) => task.resources).slice(use.size ? 2 : 0)),
   ].filter(Boolean);
   const key = (task) => (about === "job" ? task.task_id : task.number); // the history has no numbers
+  const whole = (task) => [task.task_id, task.item, task.message];
   const more = () => ui.set({ limit: Math.min(5000, rows.length * 5) }, true);
-  return html`${list(ui, { label: "Tasks", columns, items: rows, key, link: (task) => to("tasks", task.framework_id, task.task_id) })}
+  return html`${list(ui, { label: "Tasks", columns, items: rows, key, whole, link: (task) => to("tasks", task.framework_id, task.task_id) })}
     ${total > rows.length ? html`<p class="more">${number(rows.length)} of ${number(total)}. ${rows.length < 5000 ? html`<button @click=${more}>Show more</button>` : "A filter finds the others."}</p>` : nothing}`;
 }

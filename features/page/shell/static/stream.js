@@ -21,6 +21,7 @@ let signedInAt = -Infinity;
 /** Why this page sends no more requests. Without a session, each would open the browser's dialog for a password. */
 let signedOut = "";
 
+export const randomDigits = () => Array.from(crypto.getRandomValues(new Uint8Array(32)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 export const hasToken = () => Boolean(localStorage.getItem("token"));
 const hasSession = () => localStorage.getItem("token")?.startsWith(SESSION);
 
@@ -32,8 +33,7 @@ async function signIn() {
   if (!location.hash.startsWith(LINK)) return "";
   const link = location.hash.slice(LINK.length);
   history.replaceState(null, "", location.pathname);
-  const digits = Array.from(crypto.getRandomValues(new Uint8Array(32)), (byte) => byte.toString(16).padStart(2, "0"));
-  const session = `${SESSION}${digits.join("")}`;
+  const session = SESSION + randomDigits();
   const response = await fetch("session", { method: "POST", headers: { "Page-Link": link, "Page-Session": session } }).catch(() => null);
   if (response?.ok) {
     localStorage.setItem("token", session);
@@ -99,12 +99,16 @@ async function request(...what) {
   return send(...what);
 }
 
-/** Send an action, once. Resolves to "" if the leader has accepted it, and otherwise to the reason. */
-export async function act(action) {
-  if (signedOut) return signedOut;
-  const response = await request("action", {}, null, JSON.stringify(action)).catch(() => null);
-  if (response?.ok) return "";
-  return (response && (await reasonOf(response))) || "The page's server has not answered; whether the request was carried out is not known";
+/**
+ * Send an action, which takes effect once for each `key`. Resolves to the `refusal`, which is "" if the leader has
+ * accepted the action, and to whether that answer `isFinal`.
+ */
+export async function act(action, key) {
+  if (signedOut) return { refusal: signedOut, isFinal: true };
+  const response = await request("action", { key }, null, JSON.stringify(action)).catch(() => null);
+  const unknown = "The page's server has not answered; whether the request was carried out is not known";
+  const refusal = response?.ok ? "" : (response && (await reasonOf(response))) || unknown;
+  return { refusal, isFinal: response?.status < 500 };
 }
 
 /** The JSON of `view` or `read`. Rejects if the server does not answer with it. */

@@ -8,7 +8,9 @@ import { output } from "./output.js";
 import { amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, number, page, parseFilter, roleName, since, stateChips, stateWord, table, to, taskWords } from "./parts.js";
 import { download, measured, read, readPages, rowsOf } from "./reads.js";
 import { isLive, olderRows, taskList } from "./sections.js";
+import { ask } from "./stream.js";
 
+const FILE_TYPES = { 4: "folder", 8: "file", 10: "link" }; // by the upper bits of a mode
 const HISTORY_LAG_US = 60e6; // for so long after its end, the last answer of the history may lack a task
 
 export const tasks = (ui) =>
@@ -57,32 +59,48 @@ export function jobTasks(ui, job, recent, reruns) {
 }
 
 const hasFiles = (t) => t.may_read && t.container_id;
-const tabs = (ui) => chips(ui, "Sandbox", "tab", [["", "Output"], ["files", "Files"]]);
+const tabs = (ui) => chips(ui, "Sandbox", "tab", [["", "Output"], ["files", "Files"]], ui.go);
 
 /** The last download: the task's number, and what to say. */
 let saving = [];
+
+/** A file's name for people. A byte that is not UTF-8 arrives as NUL and two hex digits. */
+const readable = (name) => name.replaceAll("\0", "%");
 
 function files(ui, t) {
   const { path = "", after = "" } = ui.params;
   const which = { id: t.framework_id, task: t.task_id };
   const found = read(ui, { what: "files", ...which, path, after });
   const parts = path.split("/").filter(Boolean);
-  const go = (to, text) => html`<button @click=${() => ui.set({ path: to.join("/"), after: "" })}>${text}</button>`;
+  const enter = (to) => ui.go({ path: to.join("/"), after: "" });
+  const go = (to, text) => html`<button @click=${() => enter(to)}>${readable(text)}</button>`;
   const tell = (text) => ((saving = [t.number, text]), ui.redraw());
-  const save = (name) => {
-    tell(`reading ${name} …`);
-    download({ ...which, path: [...parts, name].join("/") }, name).then(() => tell(""), (error) => tell(`${name}: ${error.message}`));
+  const save = (name) => download({ ...which, path: [...parts, name].join("/") }, readable(name));
+  // A listing does not say what a link leads to.
+  const follow = async (name) => {
+    const target = await ask("read", { what: "files", ...which, path: [...parts, name].join("/") });
+    if (target.error) throw new Error(target.error);
+    return target.is_directory === false ? save(name) : enter([...parts, name]);
+  };
+  const opener = (name, title, open) => {
+    const onclick = () => {
+      tell(`reading ${readable(name)} …`);
+      open(name).then(() => tell(""), (error) => tell(`${readable(name)}: ${error.message}`));
+    };
+    return html`<button title=${title} @click=${onclick}>${readable(name)}</button>`;
   };
   const row = ({ name, mode, size_bytes, modified_s }) => {
-    const [isFolder, isFile] = [4, 8].map((type) => mode >> 12 === type);
-    const label = isFolder ? go([...parts, name], `${name}/`) : isFile ? html`<button title="Download" @click=${() => save(name)}>${name}</button>` : name;
-    return [label, isFile ? bytes(size_bytes) : "", clock(modified_s * 1e6)];
+    const [type, changed] = [FILE_TYPES[mode >> 12], clock(modified_s * 1e6)];
+    if (type === "folder") return [go([...parts, name], `${name}/`), "", changed];
+    if (type === "file") return [opener(name, "Download", save), bytes(size_bytes), changed];
+    if (type === "link") return [opener(name, "Follow the link", follow), "link", changed];
+    return [readable(name), "", changed];
   };
   const entries = found?.entries ?? [];
   return html`<section class="rest files"><header>${tabs(ui)}
       <p>${go([], "sandbox")}${parts.map((name, at) => html` / ${go(parts.slice(0, at + 1), name)}`)}</p><p role="status">${saving[0] === t.number ? saving[1] : ""}</p></header>
     ${entries.length ? table("Files", [["Name"], ["Size", "num"], ["Changed", "num"]], entries.map(row)) : empty(found ? (found.error ?? "The folder is empty.") : "")}
-    ${found?.next ? html`<p class="more"><button @click=${() => ui.set({ after: found.next })}>Next page</button></p>` : nothing}</section>`;
+    ${found?.next ? html`<p class="more"><button @click=${() => ui.go({ after: found.next })}>Next page</button></p>` : nothing}</section>`;
 }
 
 /** The measured use of a running task against what it was given; the totals of an ended one, if they were measured. */

@@ -36,7 +36,7 @@ function judge(f) {
 
 export function jobState(f) {
   const [sign, words] = judge(f);
-  return stateWord(sign, html`${f.state}<span class="why">${words}</span>`);
+  return stateWord(sign, html`${f.state} <span class="why">${words}</span>`);
 }
 
 const RANK = { critical: 0, warning: 1, away: 1, waiting: 2 };
@@ -72,6 +72,9 @@ function left({ progress: p, ended: isOver, first_report: [first_us, ended_then]
 export const noJobs = html`No recent jobs. Run one with: ${command("mesos-actor run -- echo hello")}`;
 
 export const jobName = (job) => html`${job.name} <small>${job.number}</small>`;
+/** The same for a list, where a name that is too long must not take the number with it. */
+const jobCell = (job) => html`<span class="named"><span class="lines">${job.name}</span> <small>${job.number}</small></span>`;
+const whole = (job) => [job.name, judge(job)[1]];
 
 /** The history's filter for the jobs with this number, or this whole name. */
 export const byNameOrNumber = (text) => (/^\d{1,18}$/.test(text) ? { numbers: text } : { name: text });
@@ -95,12 +98,11 @@ export function jobs(ui) {
   const items = byNeed(all.filter((job) => [job.kind, undefined].includes(ui.params.kind)));
   const { frameworks: recent, total } = model.view;
   const columns = [
-    ["Job", "minmax(110px,.8fr)", "", jobName],
-    ["Kind", "70px", "", (f) => html`<small>${f.kind}</small>`],
-    ["State", "minmax(170px,2fr)", "second", jobState],
-    ["Progress", "230px", "wide", progress],
-    ["Time", "110px", "num wide extra", (f) => (f.ended ? `${since(f.since_us)} ago` : left(f) && `${left(f)} left`)],
-    ["Role", "110px", "wide extra", (f) => roleName(f.role)],
+    ["Job", "minmax(160px,1.3fr)", "", jobCell],
+    ["Kind", "56px", "", (f) => html`<small>${f.kind}</small>`],
+    ["State", "minmax(170px,1.5fr)", "second lines", jobState],
+    ["Progress", "190px", "wide lines", (f) => (f.ended ? html`<time>ended ${since(f.since_us)} ago</time>` : [progress(f), left(f) && html`<small>${left(f)} left</small>`])],
+    ["Role", "100px", "wide extra", (f) => roleName(f.role)],
     ["Owner", "70px", "wide extra", (f) => f.principal],
     ...resourceColumns((f) => f.used),
   ];
@@ -111,7 +113,7 @@ export function jobs(ui) {
     "Jobs",
     total > recent.length ? `the newest ${number(recent.length)} of ${number(total)}; a filter finds the others` : `${number(items.filter((f) => !f.ended).length)} active`,
     html`<div class="tools">${filter(ui, "name or number, owner:ann")}${stateChips(ui, ["running", "failed", "finished"])}${chips(ui, "Kind", "kind", [["", "all"], ...present.map((kind) => [kind, kind])])}</div>`,
-    items.length ? list(ui, { label: "Jobs", items, key: (f) => f.id, link: (f) => to("jobs", f.id), columns }) : past.isPending ? nothing : none,
+    items.length ? list(ui, { label: "Jobs", items, whole, key: (f) => f.id, link: (f) => to("jobs", f.id), columns }) : past.isPending ? nothing : none,
     olderRows(past, "jobs"),
   );
 }
@@ -147,11 +149,11 @@ function runs(ui, cronJob) {
   const { state = "" } = parseFilter(ui.params.q, "state");
   const past = readPages(ui, { what: "jobs", cron_ids: cronJob.id, ...(state ? { state } : { live: "" }) });
   const columns = [
-    ["Run", "minmax(110px,1fr)", "", jobName],
-    ["State", "minmax(170px,3fr)", "second", jobState],
+    ["Run", "minmax(110px,2fr)", "", jobCell],
+    ["State", "minmax(170px,3fr)", "second lines", jobState],
     ["Ended", "130px", "num", (run) => (run.ended ? clock(run.since_us) : "")],
   ];
-  const rows = { label: "Runs", items: past.rows, key: (run) => run.id, link: (run) => to("jobs", run.id), columns };
+  const rows = { label: "Runs", items: past.rows, whole, key: (run) => run.id, link: (run) => to("jobs", run.id), columns };
   return html`<section><header><h2>Runs</h2>${stateChips(ui, ["failed", "finished"])}</header>
     ${past.rows.length ? list(ui, rows) : empty(past.isPending || past.error ? "" : `No ${state} runs.`)}${olderRows(past, "runs")}</section>`;
 }

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,6 +20,8 @@ from tests.isolation.network.pretended_network import PretendedNetwork
 A, B, C = ContainerId("a"), ContainerId("b"), ContainerId("c")
 KEY = "0123abcd"
 ALL = ["ma0123abcd-2", "ma0123abcd-2", "ma0123abcd-br", "rules"]
+MOUNTS = [line.split() for line in Path("/proc/self/mounts").read_text().splitlines()]
+CGROUP_ROOT = next((one[1] for one in MOUNTS if one[2] == "cgroup2" and os.access(one[1], os.W_OK)), "")
 
 
 class Log:

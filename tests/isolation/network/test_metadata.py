@@ -26,8 +26,7 @@ from mesos_actor.isolation.network.metadata import METADATA_IPV4, METADATA_IPV6
 from mesos_actor.isolation.network.metadata_filter import MetadataIsolator
 from mesos_actor.isolation.pipeline.download_process import download
 from mesos_actor.isolation.pipeline.helper_process import FetchError
-from tests.isolation.network.network_bench import of_team
-from tests.isolation.network.test_port_filter import ROOT
+from tests.isolation.network.network_bench import CGROUP_ROOT, of_team
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root makes a network namespace")
@@ -66,7 +65,7 @@ def inside() -> Iterator[Inside]:
         yield lambda work, *arguments: thread.submit(work, *arguments).result()
 
 
-@pytest.mark.skipif(not ROOT, reason="needs cgroup v2")
+@pytest.mark.skipif(not CGROUP_ROOT, reason="needs cgroup v2")
 @pytest.mark.parametrize(
     ("fields", "way", "port", "expected"),
     [
@@ -80,7 +79,7 @@ def inside() -> Iterator[Inside]:
     ],
 )
 def test_which_connections_of_a_task_are_refused(inside: Inside, fields, way, port, expected) -> None:
-    cgroup = tempfile.mkdtemp(dir=ROOT)
+    cgroup = tempfile.mkdtemp(dir=CGROUP_ROOT)
     try:
         MetadataIsolator(lambda _: cgroup).prepare(replace(of_team("a", "ads"), **fields), "")
         command = [sys.executable, "-S", "-c", CONNECT, cgroup, way, str(port), *SERVICES, *OTHERS]

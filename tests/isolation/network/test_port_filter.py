@@ -17,9 +17,8 @@ from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.network.network_bench import CGROUP_ROOT
 
-MOUNTS = [line.split() for line in Path("/proc/self/mounts").read_text().splitlines()]
-ROOT = next((one[1] for one in MOUNTS if one[2] == "cgroup2" and os.access(one[1], os.W_OK)), "")
 BIND = """
 import os, socket, sys
 os.write(os.open(sys.argv[1] + "/cgroup.procs", os.O_WRONLY), b"0")
@@ -34,9 +33,9 @@ for port in range(31000, 31006):
 """
 
 
-@pytest.mark.skipif(not ROOT or os.geteuid() != 0, reason="needs root and cgroup v2")
+@pytest.mark.skipif(not CGROUP_ROOT or os.geteuid() != 0, reason="needs root and cgroup v2")
 def test_a_container_binds_only_the_closed_ports_that_it_has_now() -> None:
-    cgroup = tempfile.mkdtemp(dir=ROOT)
+    cgroup = tempfile.mkdtemp(dir=CGROUP_ROOT)
 
     def refused() -> list[int]:
         return list(map(int, subprocess.check_output([sys.executable, "-S", "-c", BIND, cgroup]).split()))

@@ -50,7 +50,7 @@ class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
     """The host's attributes, which give the master's fault domain."""
     page_files: dict[str, bytes] = {}
     """The files of the web page by path. Without them no page is served."""
-    page_origins: Origins = tuple
+    page_origins: Origins = lambda: ()
     """Where an open page can go on if its master fails."""
 
 

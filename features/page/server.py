@@ -131,7 +131,11 @@ class Page:
     """
 
     def __init__(
-        self, feed: Feed, change_requests: ChangeRequests | None, files: Mapping[str, bytes], origins: Origins = tuple
+        self,
+        feed: Feed,
+        change_requests: ChangeRequests | None,
+        files: Mapping[str, bytes],
+        origins: Origins = lambda: (),
     ) -> None:
         self._actions = Actions(feed.mirror, change_requests)
         self.polls = Polls(feed, self._wake)

@@ -13,8 +13,8 @@ import pytest
 
 from mesos_actor.runtime.local_processes import free_ports
 from tests.cluster.interfaces.firefox import firefox
+from tests.cluster.interfaces.servers import start_nginx
 from tests.cluster.interfaces.tabs import chromium, go_to, new_tab, scale, typed
-from tests.cluster.interfaces.test_sign_in import start_nginx
 from tests.cluster.real_cluster import LIMIT_S, until
 from tests.cluster.real_masters import Masters
 from tests.features.gateway.shell.certificates import make_certificate

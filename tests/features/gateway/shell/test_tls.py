@@ -59,7 +59,9 @@ def test_a_plain_client_is_told_to_use_tls() -> None:
 def test_an_agent_serves_plain_http_only_to_executors_also_on_their_connection(tmp_path: Path) -> None:
     make_certificate(tmp_path)
     tls, served = Tls(tmp_path, required=True), list[str]()
-    server = AgentServer("127.0.0.1", 0, lambda headers, _: Principal(headers["authorization"]), tls=tls)
+    server = AgentServer(
+        "127.0.0.1", 0, lambda headers, _: Principal(headers["authorization"].partition(" ")[2]), tls=tls
+    )
 
     def answer(to: Address, message: object) -> None:
         if isinstance(message, HttpRequest):
@@ -69,7 +71,7 @@ def test_an_agent_serves_plain_http_only_to_executors_also_on_their_connection(t
     def ask(*principals: str) -> list[int]:
         client, statuses = http.client.HTTPConnection("127.0.0.1", server.port, timeout=30), []
         for principal in principals:
-            client.request("GET", "/state", headers={"Authorization": principal})
+            client.request("GET", "/state", headers={"Authorization": f"Bearer {principal}"})
             with client.getresponse() as response:
                 response.read()
                 statuses.append(response.status)

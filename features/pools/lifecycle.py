@@ -178,11 +178,16 @@ class Lifecycle:
     def begin_due_calls(self, now_us: int) -> list[CallProvider]:
         """Return the terminations and the list that are due."""
         due = [host.name for host in self.hosts if self._needs_termination(host, now_us)]
+        due.sort(key=self._last_termination_us)  # repeats must not keep the other hosts from their turn
         allowed_count = self.count_allowed("terminate", now_us)
         calls = [self.begin_call("terminate", name, now_us) for name in due[:allowed_count]]
         if LISTING not in self._pending and now_us >= self.next_list_us() and self.count_allowed("list", now_us):
             calls.append(self.begin_call("list", "", now_us))
         return calls
+
+    def _last_termination_us(self, host: str) -> int:
+        last = self.answers.get(("terminate", host))
+        return last.asked_us if last else 0
 
     def next_list_us(self) -> int:
         last = self.answers.get(LISTING)

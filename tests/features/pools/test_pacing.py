@@ -4,12 +4,24 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.features.pools.pacing import Pace
-from mesos_actor.protocol.messages.hosts import RemovePool
+from mesos_actor.features.pools.lifecycle import Lifecycle
+from mesos_actor.features.pools.pacing import MAX_CALLS, Pace
+from mesos_actor.features.pools.spec import read_pool
+from mesos_actor.protocol.messages.hosts import PoolHost, PoolState, RemovePool
+from mesos_actor.protocol.messages.registry import PoolRecord
 from mesos_actor.simulation.cluster.cloud import THROTTLED, Weather
 from mesos_actor.testing import InvariantViolation, SimCluster
 from tests.features.jobs.job_cluster import ask, data_of, rows
-from tests.features.pools.pool_cluster import apply, batch, has_finished, new_id, problems, restart_leader, with_pool
+from tests.features.pools.pool_cluster import (
+    FILE,
+    apply,
+    batch,
+    has_finished,
+    new_id,
+    problems,
+    restart_leader,
+    with_pool,
+)
 
 HOSTS = 16
 
@@ -64,6 +76,19 @@ def test_lists_and_terminations_are_repeated_too() -> None:
         assert not problems(sim)
     assert has_finished(sim, job)
     assert not sim.cloud.running
+
+
+def test_slow_terminations_that_fail_keep_no_other_host_running() -> None:
+    hosts = tuple(PoolHost(f"h{number}", "stopping", 1, 1) for number in range(3 * MAX_CALLS))
+    life = Lifecycle("cluster", PoolRecord("spot", read_pool(FILE), state=PoolState(hosts=hosts)))
+
+    asked = []
+    for minute in (1, 2, 3):
+        for call in life.begin_due_calls(minute * 60_000_000):
+            life.end_call(call.answer("timed out"), (minute + 1) * 60_000_000)
+            if call.action == "terminate":
+                asked.append(call.host)
+    assert asked == [host.name for host in hosts]
 
 
 def test_a_provider_that_takes_no_call_for_minutes_is_a_problem() -> None:

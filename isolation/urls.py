@@ -234,12 +234,21 @@ def _connection_class(connect: Connect | None, check_peer: CheckPeer | None, soc
     return Connection
 
 
+def _refuse_metadata_service(host: str) -> None:
+    """Raise UrlError if `host` is such an address, in any notation. Names are not resolved."""
+    try:
+        address = ipaddress.ip_address(host if ":" in host else socket.inet_aton(host))
+    except (OSError, ValueError):
+        return
+    if is_metadata_service(address):
+        raise UrlError(f"{host} is a cloud's metadata service, which no download or pull may ask")
+
+
 def _checked(connected: socket.socket, check_peer: CheckPeer | None = None) -> socket.socket:
     try:
         host, port, *_ = connected.getpeername()
         address = ipaddress.ip_address(host)
-        if is_metadata_service(address):
-            raise UrlError(f"{host} is a cloud's metadata service, which no download or pull may ask")
+        _refuse_metadata_service(host)
         if check_peer is not None:
             check_peer(getattr(address, "ipv4_mapped", None) or address, port)
     except (UrlError, OSError):
@@ -308,6 +317,8 @@ class UrlOpener:
     def _request(self, url: str, headers: Mapping[str, str], method: str) -> urllib3.BaseHTTPResponse:
         self._sockets.check()
         origin = origin_of(url)
+        # Through a proxy, the peer is another. From a team's network, the connection would only time out.
+        _refuse_metadata_service(origin.host)
         proxy = find_proxy(origin)
         pool = self._pools.get((origin.scheme, proxy))
         if pool is None:

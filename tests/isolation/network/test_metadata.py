@@ -120,6 +120,24 @@ def test_a_download_asks_it_nothing(inside: Inside, asked: list[str], host: str,
     assert SERVICES[0] not in asked
 
 
+@pytest.mark.parametrize("host", [SERVICES[0], f"[::ffff:{SERVICES[0]}]", "2852039166"])
+def test_a_download_does_not_have_a_proxy_ask_it(inside: Inside, asked: list[str], host: str, monkeypatch) -> None:
+    monkeypatch.setenv("http_proxy", "127.0.0.1:80")
+    monkeypatch.setenv("no_proxy", "")
+    with pytest.raises(FetchError, match="is a cloud's metadata service"):
+        inside(download, f"http://{host}/latest/user-data", io.BytesIO(), 1_000, PATIENCE_S)
+    assert asked == []
+
+
+@pytest.mark.parametrize("connect", [None, socket.create_connection], ids=["from the host", "from a team's network"])
+def test_a_name_does_not_lead_a_download_to_it(inside: Inside, asked: list[str], connect, monkeypatch) -> None:
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _host, *rest: resolve(SERVICES[0], *rest))
+    with pytest.raises(FetchError, match="is a cloud's metadata service"):
+        inside(download, "http://data.invalid/latest/user-data", io.BytesIO(), 1_000, PATIENCE_S, None, connect)
+    assert asked == []
+
+
 def test_a_registry_cannot_lead_a_pull_to_it(inside: Inside, asked: list[str]) -> None:
     with pytest.raises(ImageError, match="is a cloud's metadata service"):
         inside(look_up_image, "localhost/x", RegistryOptions(), None, "")

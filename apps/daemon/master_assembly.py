@@ -34,6 +34,7 @@ from mesos_actor.features.history.shell.port import HistoryPort, NoHistoryPort, 
 from mesos_actor.features.jobs.hosting.mail_problems import MailProblems
 from mesos_actor.features.jobs.hosting.notifier import Notifier
 from mesos_actor.features.jobs.shell.mail import NoticesPort
+from mesos_actor.features.jobs.shell.mail_spool import MailSpool
 from mesos_actor.features.jobs.shell.port import SchedulersPort
 from mesos_actor.features.pools.shell.port import ProvidersPort
 from mesos_actor.features.results.shell.port import ResultsPort
@@ -52,7 +53,13 @@ from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.runtime.storage.reserve import Reserve
-from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, location_of
+from mesos_actor.runtime.work_directory import (
+    HISTORY_FILE,
+    OUTBOX_DIRECTORY,
+    REGISTRY_DIRECTORY,
+    RESULTS_FILE,
+    location_of,
+)
 from mesos_actor.transport import master_list
 from mesos_actor.transport.routing.routes import begin_connect
 from mesos_actor.transport.security import Keys, published_text
@@ -188,7 +195,7 @@ class MasterAssembly:
         runtime.add_port("schedulers", schedulers)
         runtime.add_port("providers", ProvidersPort(lambda: self._transport().keys, self._master_addresses))
         if self.config.mail_program:
-            notices = NoticesPort(str(self.config.mail_program))
+            notices = NoticesPort(str(self.config.mail_program), MailSpool(self._directory / OUTBOX_DIRECTORY))
             runtime.add_port("notices", notices)
             runtime.add_port("mail", MailPort(notices.post))
         runtime.spawn("master", partial(self._master, runtime, LeaderFailures()))

@@ -1,7 +1,7 @@
 """The mails that a master has yet to deliver, for `notify` and for Slurm's `--mail-type`.
 
 The mails of one job leave in their order. One that fails is tried again for a day, with growing pauses, and holds up
-only the later mails of its job. Nothing is stored, so the outbox ends with the master's process.
+only the later mails of its job.
 """
 
 from __future__ import annotations
@@ -36,6 +36,8 @@ class Letter(msgspec.Struct, frozen=True):
     subject: str
     body: str
     variables: dict[str, str]
+    file_name: str = ""
+    """Its file in the master's spool; empty if it has none."""
 
 
 class Failure(NamedTuple):

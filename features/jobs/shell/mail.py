@@ -8,14 +8,17 @@ from collections.abc import Mapping
 from functools import partial
 from itertools import islice
 
+import msgspec
+
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.features.jobs.hosting.outbox import Failure, Letter, Outbox
-from mesos_actor.protocol.ids import Address, Principal, id_number
+from mesos_actor.features.jobs.shell.mail_spool import MailSpool
+from mesos_actor.protocol.ids import Address, Principal, id_number, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_FEW
 from mesos_actor.protocol.messages.jobs import ReportMail, SendNotice
 from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.ports import BasePort
+from mesos_actor.protocol.ports import BasePort, Outlet
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.protocol.task_state import state_of_outcome
 from mesos_actor.runtime.system.operator_programs import read_end, run_operator_program
@@ -81,13 +84,26 @@ def compose_mail(notice: SendNotice) -> Letter:
 
 
 class NoticesPort(BasePort):
-    """The master's port that delivers all its mails, also after its term. `program` is the setting `mail_program`."""
+    """The master's port that delivers all its mails, also after its term or a restart. `program` is the setting
+    `mail_program`.
+    """
 
-    def __init__(self, program: str) -> None:
+    def __init__(self, program: str, spool: MailSpool) -> None:
         self._program = program
+        self._spool = spool
         self._outbox = Outbox()
         self._threads = Threads(1, "notices")
         self._is_reporting = False
+
+    def start(self, outlet: Outlet) -> None:
+        super().start(outlet)
+        for name in self._spool.list_names():
+            try:
+                letter, added_us = self._spool.read(name)
+            except (OSError, msgspec.DecodeError) as error:
+                outlet.log("mail_failed", "warning", text=f"the waiting mail {name} cannot be read: {error}")
+            else:
+                self._queue(letter, added_us, local("master"))
 
     def close(self) -> None:
         self._threads.close()
@@ -100,11 +116,27 @@ class NoticesPort(BasePort):
 
     def post(self, letter: Letter, master: Address) -> None:
         """Deliver the mail, and report failures to `master`."""
+        now_us = self._outlet.now_us()
         try:
-            if self._outbox.add(letter, self._outlet.now_us()):
+            letter = self._spool.store(letter, now_us)
+        except OSError as error:  # a full disk may be the very news
+            self._outlet.log("mail_spool_failed", "warning", text=str(error))
+        self._queue(letter, now_us, master)
+
+    def _queue(self, letter: Letter, added_us: int, master: Address) -> None:
+        try:
+            if self._outbox.add(letter, added_us):
                 self._try(letter, master)
         except OverflowError as error:
+            self._forget(letter)
             self._note_failure(letter, Failure(str(error)), master)
+
+    def _forget(self, letter: Letter) -> None:
+        try:
+            if letter.file_name:
+                self._spool.remove(letter.file_name)
+        except OSError as error:
+            self._outlet.log("mail_spool_failed", "warning", text=str(error))
 
     def _try(self, letter: Letter, master: Address) -> None:
         if self._threads.is_closed:
@@ -116,6 +148,8 @@ class NoticesPort(BasePort):
 
     def _end_try(self, letter: Letter, master: Address, failure: Failure | None) -> None:
         upcoming = self._outbox.end_try(letter, failure, self._outlet.now_us())
+        if upcoming is None or upcoming[0] is not letter:
+            self._forget(letter)
         if upcoming is not None:
             next_letter, pause_us = upcoming
             self._outlet.call_later(pause_us, partial(self._try, next_letter, master))

@@ -17,6 +17,7 @@ from mesos_actor.features.jobs.hosting.mail_problems import MailProblems
 from mesos_actor.features.jobs.hosting.notifier import Notifier
 from mesos_actor.features.jobs.hosting.outbox import DAY_US, Failure, Letter, Outbox
 from mesos_actor.features.jobs.shell import mail
+from mesos_actor.features.jobs.shell.mail_spool import MailSpool
 from mesos_actor.testing import SimCluster, cluster, unguarded
 from tests.features.jobs.job_cluster import rows, submit
 
@@ -48,13 +49,15 @@ def sim(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> SimCluster:
     (tmp_path / "mailer").write_text(MAILER)
     (tmp_path / "mailer").chmod(0o755)
     monkeypatch.setattr(mail, "Threads", NoThreads)
+    for name in ("store", "list_names", "read", "remove"):
+        monkeypatch.setattr(MailSpool, name, unguarded()(getattr(MailSpool, name)))
     extensions = (*MASTER_EXTENSIONS, Notifier, MailProblems)
     monkeypatch.setattr(sys.modules[SimCluster.__module__], "MASTER_EXTENSIONS", extensions)
 
     sim = cluster(agents=1)
     host = sim.masters[0].host
     host.crash()
-    host.add_port("notices", lambda: mail.NoticesPort(str(tmp_path / "mailer")))
+    host.add_port("notices", lambda: mail.NoticesPort(str(tmp_path / "mailer"), MailSpool(tmp_path / "outbox")))
     host.start()
     sim.run(5)
     return sim
@@ -91,6 +94,32 @@ def test_a_rejected_address_is_reported_and_delays_no_other_mail(sim: SimCluster
 
     assert problems(sim, "ann") == [("mail-lost", "For job 0, the mail program has failed (exit status 67).")]
     assert (tmp_path / "inbox").read_text() == "ann: Job 1 (b) of ann: finished\n"
+
+
+def restart(sim: SimCluster) -> None:
+    sim.masters[0].host.crash()
+    sim.masters[0].host.start()
+    sim.run(15)
+
+
+def test_a_waiting_mail_outlasts_its_masters_crash_and_arrives_once(sim: SimCluster, tmp_path: Path) -> None:
+    (tmp_path / "away").touch()
+    run_job(sim, "ann")
+    (tmp_path / "outbox" / "0-cut-short").touch()
+    restart(sim)
+    assert [kind for kind, _ in problems(sim, "ann")] == ["mail-delayed"]
+
+    (tmp_path / "away").unlink()
+    restart(sim)
+    restart(sim)
+    assert (tmp_path / "inbox").read_text() == "ann: Job 0 (b) of ann: finished\n"
+    assert not list((tmp_path / "outbox").iterdir())
+
+
+def test_a_mail_that_cannot_be_stored_is_delivered(sim: SimCluster, tmp_path: Path) -> None:
+    (tmp_path / "outbox").touch()
+    run_job(sim, "ann")
+    assert (tmp_path / "inbox").read_text() == "ann: Job 0 (b) of ann: finished\n"
 
 
 def letter(subject: str, owner: str = "ann") -> Letter:

@@ -119,7 +119,9 @@ def test_certificates_are_verified_alike_whatever_pythons_default_is(monkeypatch
 
 @pytest.mark.parametrize("ending", ["aborted before the answer", "body unread", "body read"])
 def test_a_closed_opener_leaves_no_socket_to_the_garbage_collector(ending: str) -> None:
-    ours, theirs = socket.socketpair()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        ours = socket.create_connection(listener.getsockname())
+        theirs, _ = listener.accept()
     theirs.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nx")
 
     def connect(*_: object) -> socket.socket:

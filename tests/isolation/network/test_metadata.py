@@ -57,7 +57,8 @@ def inside() -> Iterator[Inside]:
     def enter() -> None:
         namespaces.enter(["net"], {}, {})
         namespaces.loopback_up()
-        lines = "".join(f"address add {host} dev lo\n" for host in (*SERVICES, *OTHERS) if "ffff" not in host)
+        # A route holds at once. The kernel sets up an IPv6 address later, in the background.
+        lines = "".join(f"route add local {host} dev lo\n" for host in (*SERVICES, *OTHERS) if "ffff" not in host)
         subprocess.run(["ip", "-batch", "-"], input=lines, text=True, check=True)
 
     with ThreadPoolExecutor(1) as thread:

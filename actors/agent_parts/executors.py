@@ -226,10 +226,12 @@ class Executors:
                 launch = self._resources.bind(launch)
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
-            launch = with_access(launch, self._workload.access, framework.info.principal, role, request.secrets)
+            owner = framework.info.principal
+            release = self._registration.cluster_release
+            launch = with_access(launch, self._workload.access, owner, role, request.secrets, release)
             executor.requested_size = size_of(executor, self._workload, self._settings, ctx.node)
             launch = with_size(launch, executor.requested_size)
-            launch = replace(launch, principal=framework.info.principal, lease=self._registration.lease)
+            launch = replace(launch, principal=owner, lease=self._registration.lease)
             ctx.send(CONTAINERIZER, launch)
             pull_ms = IMAGE_PULL_MS if command.image else 0
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms + pull_ms)

@@ -262,7 +262,7 @@ class NetworkIsolator(BaseIsolator):
             made_ns=self._later_ns(),
             segment=launch.segment,
             public_ports=ranges.canonical((port, port) for port in launch.command.fixed_ports),
-            may_reach_metadata=launch.may_reach_metadata,
+            avoids_metadata=launch.avoids_metadata,
         )
         self._records.write(endpoint.container_id, endpoint)
         self._endpoints[launch.container_id] = endpoint

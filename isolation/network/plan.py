@@ -73,8 +73,8 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     """`LaunchContainer.segment`; applies only if it is routed."""
     public_ports: Ranges = ((1, MAX_PORT),)
     """The ports that answer at every address, unless their mapping names one."""
-    may_reach_metadata: bool = False
-    """`LaunchContainer.may_reach_metadata`; applies only if it is routed."""
+    avoids_metadata: bool = False
+    """`LaunchContainer.avoids_metadata`; applies only if it is routed."""
 
     @property
     def is_routed(self) -> bool:

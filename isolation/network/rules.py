@@ -52,7 +52,7 @@ def rules(plan: NetworkPlan, endpoints: Collection[Endpoint]) -> str:
     bridge = f'"{plan.bridge}"'
     published, port_ranges = _forwarded(owned := list(_owned_ports(endpoints)))
     addresses = {f'"{plan.link(endpoint.number)}"': endpoint.address for endpoint in endpoints if endpoint.is_routed}
-    with_metadata = {f'"{plan.link(endpoint.number)}"' for endpoint in endpoints if endpoint.may_reach_metadata}
+    without_metadata = {f'"{plan.link(endpoint.number)}"' for endpoint in endpoints if endpoint.avoids_metadata}
     sets, within = _team_lines(endpoints)
     private_sets, limits = _addresses(plan, owned)
     lead = (
@@ -71,7 +71,7 @@ def rules(plan: NetworkPlan, endpoints: Collection[Endpoint]) -> str:
     type ifname{_elements(addresses)}
   }}
   set without_metadata {{
-    type ifname{_elements(link for link in addresses if link not in with_metadata)}
+    type ifname{_elements(link for link in addresses if link in without_metadata)}
   }}
   set addresses {{
     type ifname . ipv4_addr{_elements(f"{link} . {address}" for link, address in addresses.items())}

@@ -53,6 +53,7 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.messages.watching import Changes
 from mesos_actor.protocol.ownership import LOCAL, SCHEDULERS_PRINCIPAL, TRUSTED, may_act_for
+from mesos_actor.protocol.releases import Release
 from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
@@ -159,7 +160,8 @@ class TasksRunAsGranted(KnowsTheRules):
             self.fail(f"a task of {owner!r} runs or downloads on the host's network")
         if launch.private and all(launch.segment not in _segments(rules) for rules in in_role):
             self.fail(f"a task of {owner!r} runs in the segment {launch.segment}")
-        if launch.may_reach_metadata and not any("metadata" in rule.rights for rules in in_role for rule in rules):
+        has_right = any("metadata" in rule.rights for rules in in_role for rule in rules)
+        if launch.may_reach_metadata and not has_right and agent.actor.registration.cluster_release >= Release(0, 8):
             self.fail(f"a task of {owner!r} in the role {entry.role!r} reaches the metadata service")
         team = launch.team_name
         teams = {role.partition("/")[0] for rule in self.rules(owner, since) for role in rule.roles} - {"*"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from mesos_actor.isolation.network.plan import FIRST, Endpoint, NetworkPlan, described, free_number, overlap, resolver
 from mesos_actor.isolation.network.rules import no_rules, rules
@@ -101,3 +102,11 @@ def test_what_is_missing_is_said_with_its_packages() -> None:
     assert "needs the program `nft`, not found" in described(["nft"])
     assert "programs `ip` and `nft`" in described(["ip", "nft"])
     assert "(Debian, Fedora: iproute2 nftables)" in described(["ip", "nft"])
+
+
+def test_a_task_from_before_the_upgrade_keeps_the_metadata_service() -> None:
+    old = replace(endpoint(2), team_number=1)
+    new = replace(endpoint(3), team_number=1, avoids_metadata=True)
+
+    listed = rules(PLAN, [old, new]).partition("set without_metadata {")[2].partition("}")[0]
+    assert [PLAN.link(number) in listed for number in (2, 3)] == [False, True]

@@ -108,6 +108,17 @@ def test_a_takeover_takes_the_user_of_the_role_also_before_an_upgrade_is_finishe
     assert [row["user"] for row in rows(sim, "frameworks", "cluster")] == [role]
 
 
+@pytest.mark.parametrize(("upgrade", "is_guarded"), [("finished", True), ("unfinished", False)], indirect=["upgrade"])
+def test_the_metadata_service_is_closed_once_its_right_can_be_given(upgrade: None, is_guarded: bool) -> None:
+    sim = cluster(agents=1, resources=RESOURCES)
+    data_of(ask(sim, ChangeAccess(ID, (ADS,)), "cluster"))
+    submit(sim, "service", WEB | {"role": "ads"}, "carol")
+    sim.run(5)
+
+    (container,) = sim.agents[0].survivors.containers.values()
+    assert container.launch.avoids_metadata is is_guarded
+
+
 def test_the_simulator_notices_another_teams_user(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Access, "users_of", lambda access, principal, _role="": access.grant(principal).users)
     with pytest.raises(InvariantViolation, match="which is another team's"):

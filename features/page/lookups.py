@@ -156,7 +156,7 @@ class Lookups:
         self, visibility: Visibility, question: Query | QueryHistory, now_us: int, *, may_be_final: bool = True
     ) -> _Lookup:
         """Return what is known so far. `ask` sends a new question."""
-        key = (visibility.key, msgspec.msgpack.encode(question))
+        key = (visibility.asker_key, msgspec.msgpack.encode(question))
         lookup = self._lookups.pop(key, None) or _Lookup(visibility.principal, question, may_be_final)
         lookup.viewer = visibility.principal
         lookup.used_us = now_us

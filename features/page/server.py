@@ -298,7 +298,7 @@ class Page:
         return Scene(visibility, self._tiles, self._usage, self.polls, finder, now_us)
 
     def _keys(self, stream: _Stream) -> tuple[ViewKey, ViewKey]:
-        who = self._visibility(stream).key
+        who = self._visibility(stream).asker_key
         # The page of a job or a task also says what its viewer may read.
         reader = f"{who} {stream.principal}" if stream.query["view"] in ("framework", "task") else who
         return (who, ()), (reader, tuple(sorted(stream.query.items())))

@@ -22,10 +22,11 @@ class Visibility:
         self.state = state
         self.principal = principal
         self.sees_all = state.access.sees_all(principal)
-        self.key = ""
-        """A cache key that is equal for all principals who see the same. Only operators are told of some problems."""
-        if not state.access.has(principal, "all"):
-            self.key = "view" if self.sees_all else f"{state.access.digest} {principal}"
+        self.asker_key = "" if state.access.has(principal, "all") else f"{state.access.digest} {principal}"
+        """A cache key that is equal for all principals whom the leader answers alike. It tells some problems only to
+        their owner and to operators."""
+        self.key = "" if self.sees_all else self.asker_key
+        """A cache key that is equal for all principals who see the same of the mirrored state."""
 
     def sees(self, framework_id: str) -> bool:
         """Whether the framework is visible. One that the mirror no longer has is visible to those who see all."""

@@ -154,7 +154,7 @@ def test_a_viewer_with_many_lookups_pushes_out_only_his_own(monkeypatch: pytest.
 
 def test_an_unanswered_lookup_is_repeated_ever_more_rarely() -> None:
     table = lookups.Lookups()
-    viewer = Mock(key="ann", principal="ann")
+    viewer = Mock(asker_key="ann", principal="ann")
     ctx = Mock(rng=Random(0))
     sent_s = []
     for now_s in range(1, 60):

@@ -10,11 +10,14 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts import changes
 from mesos_actor.actors.master_parts.access import visibility as client_changes
+from mesos_actor.actors.master_parts.problems import listing
+from mesos_actor.actors.master_parts.problems.problem import Problem
 from mesos_actor.features.page import budget, server, views
 from mesos_actor.features.page.server import OutputReader
 from mesos_actor.features.page.tiles import Tiles
 from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import MarkAgentGone, Query
 from mesos_actor.protocol.messages.containers import ReadFile
@@ -176,6 +179,21 @@ def test_the_leader_is_asked_as_often_for_fifty_pages_as_for_one_and_never_for_n
         counts.append(len(queries))
 
     assert counts == [0, 6, 6]
+
+
+def test_two_who_may_view_all_do_not_get_each_others_problems(monkeypatch: pytest.MonkeyPatch) -> None:
+    def of_asker(view: Any) -> list[Problem]:
+        return [Problem(kind="mail", severity="warning", title=view.viewer.principal, text="", remedy="", command="")]
+
+    monkeypatch.setattr(listing, "problems", of_asker)
+    sim = cluster(1)
+    rules = tuple(AccessRule(name, rights=("view",)) for name in ("eve", "vic"))
+    ask(sim, ChangeAccess(OperationId("viewers"), rules, enforced=True), "cluster")
+    gateway = page_server(sim, "gateway")
+    pages = [SimPage(gateway, name, view="hosts") for name in ("eve", "vic")]
+    sim.run(5)
+
+    assert [page.read()["summary"]["problems"][0]["title"] for page in pages] == ["eve", "vic"]
 
 
 def test_custom_resources_name_only_the_holders_that_the_viewer_may_see() -> None:

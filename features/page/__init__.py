@@ -9,5 +9,5 @@
     a button ─▶ actions ─▶ the gateway's requests ─▶ the leader
 
 Read `server` first. A browser gets a tile for every host, but only the rows of the view that it shows. All pages share
-one mirror and one poll, so their number does not concern the leader.
+one mirror and one poll, and take turns at asking for their problems (`pacing`).
 """

@@ -18,6 +18,7 @@ from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework
 from mesos_actor.features.history.job_filter import is_number
 from mesos_actor.features.jobs.summary import CRON_LABEL
+from mesos_actor.features.page.pacing import Pacer
 from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.backoff import Backoff
 from mesos_actor.protocol.fair_bounds import evicted
@@ -55,7 +56,9 @@ RETRY_US = 3 * SECOND_US
 MAX_RETRY_US = 24 * SECOND_US
 """The longest pause before an unanswered lookup is repeated. Frequent repeats would keep a slow leader overloaded."""
 STALE_US = 3 * RETRY_US
-"""The age at which the answer to a repeated question no longer describes the present."""
+"""The age at which the answer to a repeated question no longer describes the present. A wait for its turn does not
+count.
+"""
 KEEP_US = 60 * SECOND_US
 """How long found rows stay valid, and how long a lookup is kept that no page uses."""
 MAX_CANDIDATES = 10
@@ -135,7 +138,7 @@ class _Lookup(msgspec.Struct):
     question: Query | QueryHistory
     may_be_final: bool
     """Whether rows that have ended can be kept, because the answer cannot change."""
-    answered_us: int = 0
+    fresh_until_us: int = 0
     used_us: int = 0
     due_us: int = 0
     rows: list[Any] = []
@@ -151,6 +154,7 @@ class Lookups:
     def __init__(self) -> None:
         self._lookups: dict[tuple[str, bytes], _Lookup] = {}
         self._asked = Address("")
+        self._pacer = Pacer()
 
     def look_up(
         self, visibility: Visibility, question: Query | QueryHistory, now_us: int, *, may_be_final: bool = True
@@ -168,21 +172,38 @@ class Lookups:
         return lookup
 
     def ask(self, ctx: Context, leader: Address) -> None:
-        """Send the questions that a page has used since they fell due."""
+        """Send the questions that a page has used since they fell due. Those that are repeated for as long as a page is
+        open take turns, so that many viewers cost the leader no more than a few."""
         self._lookups = {key: lookup for key, lookup in self._lookups.items() if ctx.now_us - lookup.used_us < KEEP_US}
-        is_new_leader = leader != self._asked
-        self._asked = leader
-        for lookup in self._lookups.values():
-            if is_new_leader:
+        if leader != self._asked:
+            self._asked = leader
+            self._pacer = Pacer()
+            for lookup in self._lookups.values():
                 lookup.due_us = 0
                 lookup.pauses_us.reset()
-            if not leader or lookup.used_us < lookup.due_us:
-                continue
-            if not lookup.question.operation_id:  # a repetition keeps the id, so that a slow answer still counts
-                operation_id = OperationId(f"{_PREFIX}{ctx.rng.getrandbits(128):032x}")
-                lookup.question = replace(lookup.question, operation_id=operation_id)
-            lookup.due_us = ctx.now_us + lookup.pauses_us.next()
-            ctx.send(leader, on_behalf(lookup.viewer, lookup.question))
+        if not leader:
+            return
+
+        due = [lookup for lookup in self._lookups.values() if lookup.used_us >= lookup.due_us]
+        for lookup in sorted(due, key=lambda lookup: (lookup.due_us, lookup.fresh_until_us)):
+            if lookup.may_be_final:
+                self._send(ctx, lookup)
+            elif self._has_turn(lookup, ctx.now_us):
+                self._send(ctx, lookup)
+                self._pacer.note_query(lookup.question.operation_id, ctx.now_us)
+            elif ctx.now_us < lookup.fresh_until_us:
+                lookup.fresh_until_us = ctx.now_us + STALE_US
+
+    def _has_turn(self, lookup: _Lookup, now_us: int) -> bool:
+        """A view that has nothing to show yet skips the pause, but not the query that is under way."""
+        return now_us >= self._pacer.due_us or not (self._pacer.awaited or now_us < lookup.fresh_until_us)
+
+    def _send(self, ctx: Context, lookup: _Lookup) -> None:
+        if not lookup.question.operation_id:  # a repetition keeps the id, so that a slow answer still counts
+            operation_id = OperationId(f"{_PREFIX}{ctx.rng.getrandbits(128):032x}")
+            lookup.question = replace(lookup.question, operation_id=operation_id)
+        lookup.due_us = ctx.now_us + lookup.pauses_us.next()
+        ctx.send(self._asked, on_behalf(lookup.viewer, lookup.question))
 
     def handle_answer(self, ctx: Context, sender: Address, message: Message) -> bool:
         """Store the answer to a lookup, and return whether `message` is one."""
@@ -195,12 +216,13 @@ class Lookups:
             return True
 
         lookup.pauses_us.reset()
+        self._pacer.note_answer(message.operation_id, ctx.now_us)
         if isinstance(message, Refused):
             lookup.obstacle = f"The history cannot be read: {message.text}"
         else:
             lookup.rows = [msgspec.json.decode(row) for row in message.rows]
             lookup.obstacle = ""
-            lookup.answered_us = ctx.now_us
+            lookup.fresh_until_us = ctx.now_us + STALE_US
             have_ended = lookup.rows and all(row.get("ended_us") or row.get("since_us") for row in lookup.rows)
             lookup.due_us = ctx.now_us + (KEEP_US if have_ended and lookup.may_be_final else RETRY_US)
         return True
@@ -230,7 +252,7 @@ class Finder:
         """Return the first page of a query that is repeated while the view is open; None without a current answer."""
         lookup = self._lookups.look_up(self._visibility, Query(UNSET, what, match), self._now_us, may_be_final=False)
         self.obstacle = self.obstacle or lookup.obstacle
-        return lookup.rows if lookup.answered_us and self._now_us - lookup.answered_us < STALE_US else None
+        return lookup.rows if self._now_us < lookup.fresh_until_us else None
 
     def find_job(self, name: str) -> MirroredFramework | None:
         """By id; or by name or number, preferring the viewer's own, then one that has not ended, then the newest."""

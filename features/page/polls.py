@@ -13,6 +13,7 @@ import msgspec
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.features.gateway.mirroring.feed import Feed
+from mesos_actor.features.page.pacing import Pacer
 from mesos_actor.protocol.fair_bounds import evicted
 from mesos_actor.protocol.ids import Address, Node, OperationId, address, node_of
 from mesos_actor.protocol.messages.clients import Query, QueryResult
@@ -24,7 +25,7 @@ from mesos_actor.protocol.senders import Sender
 PREFIX = "page-"
 """The start of the operation ids of all requests that the page makes."""
 POLL_US = 2 * SECOND_US
-"""The interval at which the leader is polled."""
+"""The interval at which the leader is polled. A leader that answers slowly is asked for its totals less often."""
 STALE_US = 3 * POLL_US
 """The age at which an answer no longer describes the present."""
 MAX_MEMBERS = 20
@@ -42,7 +43,10 @@ class Polls:
         """The scalar resources of the connected hosts."""
         self.used: dict[str, float] = {}
         """What is in use on them."""
-        self._answered_us = 0
+        self._fresh_until_us = 0
+        self._pacer = Pacer()
+        self._contact = 0
+        """The value of `Feed.contacts` for which the pacer holds."""
         self.events: list[dict[str, Any]] = []
         """The journal, oldest first."""
         self.members: dict[str, tuple[int, MemberDescription]] = {}
@@ -54,7 +58,7 @@ class Polls:
 
     def is_fresh(self, now_us: int) -> bool:
         """Whether the leader has answered lately."""
-        return now_us - self._answered_us < STALE_US
+        return now_us < self._fresh_until_us
 
     def ask(self, ctx: Context, of_members: bool) -> None:
         """Send the requests that are due."""
@@ -62,12 +66,20 @@ class Polls:
         if leader and ctx.now_us - self._asked_us >= POLL_US:
             self._asked_us = ctx.now_us
             self._ask_for_events(ctx, self.events[-1]["position"] if self.events else "")
-            ctx.send(leader, Query(_STATUS, "status"))
+            self._ask_for_totals(ctx)
         if of_members and ctx.now_us - self._members_asked_us >= POLL_US:
             self._members_asked_us = ctx.now_us
             known = list(self.member_names)
             self.member_names = {}
             self._ask_members(ctx, [node_of(leader).removeprefix("tcp://"), *known] if leader else known)
+
+    def _ask_for_totals(self, ctx: Context) -> None:
+        if self._contact != self._feed.contacts:
+            self._contact = self._feed.contacts
+            self._pacer = Pacer()
+        if ctx.now_us >= self._pacer.due_us:
+            self._pacer.note_query(_STATUS, ctx.now_us)
+            ctx.send(self._feed.leader, Query(_STATUS, "status"))
 
     def _ask_for_events(self, ctx: Context, after: str) -> None:
         ctx.send(self._feed.leader, Query(_EVENTS, "events", after=after))
@@ -88,7 +100,8 @@ class Polls:
                 self._wake(ctx)
             self.resources = scalars(rows[0]["resources"])
             self.used = scalars(rows[0]["used"])
-            self._answered_us = ctx.now_us
+            self._pacer.note_answer(_STATUS, ctx.now_us)
+            self._fresh_until_us = self._pacer.due_us + STALE_US
         elif message.operation_id == _EVENTS:
             self._add_events(rows)
             if message.next:

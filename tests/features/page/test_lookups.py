@@ -17,7 +17,7 @@ from mesos_actor.protocol.ids import Address, OperationId, Principal, id_number
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.history import ENDED_JOBS, HistoryRows
 from mesos_actor.protocol.messages.page import AskOnBehalf
-from mesos_actor.protocol.messages.questions import Query, Refused
+from mesos_actor.protocol.messages.questions import Query, QueryResult, Refused
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.testing import Run
 from tests.features.history.old_cluster import batch, let_the_registry_forget, store_of, team_cluster
@@ -165,3 +165,26 @@ def test_an_unanswered_lookup_is_repeated_ever_more_rarely() -> None:
         sent_s += [now_s] * ctx.send.call_count
 
     assert sent_s == [1, 4, 10, 22, 46]
+
+
+@pytest.mark.parametrize(("answer_us", "expected"), [(1_000, 240), (200_000, 14)], ids=["small", "large"])
+def test_thirty_members_take_turns_and_leave_a_slow_leader_most_of_its_time(answer_us: int, expected: int) -> None:
+    table = lookups.Lookups()
+    viewers = [Mock(asker_key=f"user{number}", principal=f"user{number}") for number in range(30)]
+    leader = Address("tcp://10.0.0.1:5050/master")
+    ctx = Mock(rng=Random(0))
+    repeats = 0
+    for now_us in range(1_000_000, 71_000_000, 250_000):
+        shown = [lookups.Finder(viewer, table, now_us, "").follow("problems") for viewer in viewers]
+        ctx.now_us = now_us
+        ctx.send.reset_mock()
+        table.ask(ctx, leader)
+        assert ctx.send.call_count <= 1
+        if ctx.send.called:
+            ctx.now_us += answer_us
+            table.handle_answer(ctx, leader, QueryResult(ctx.send.call_args.args[1].operation_id, ()))
+        if now_us >= 11_000_000:
+            repeats += ctx.send.call_count
+            assert shown == [[]] * 30
+
+    assert repeats == expected

@@ -181,6 +181,19 @@ def test_the_leader_is_asked_as_often_for_fifty_pages_as_for_one_and_never_for_n
     assert counts == [0, 6, 6]
 
 
+def test_a_leader_that_answers_slowly_is_asked_for_its_totals_less_often() -> None:
+    sim = cluster(1)
+    page = SimPage(page_server(sim, "gateway"), "cluster", view="hosts")
+    sim.run(5)
+    queries = sent(sim, Query)
+    for _ in range(30):
+        sim.masters[0].host.pause(990_000)
+        sim.run(1)
+
+    assert 2 <= sum(query.what == "status" for query in queries) <= 5
+    assert page.read()["summary"]["problems"] == []
+
+
 def test_two_who_may_view_all_do_not_get_each_others_problems(monkeypatch: pytest.MonkeyPatch) -> None:
     def of_asker(view: Any) -> list[Problem]:
         return [Problem(kind="mail", severity="warning", title=view.viewer.principal, text="", remedy="", command="")]

@@ -416,6 +416,8 @@ class ReportProgress(Message, frozen=True):
 
     framework_id: Id[FrameworkId]
     progress: Progress
+    awaited: Few[Id[FrameworkId]] = ()
+    """The first of the jobs whose end a batch still waits for."""
 
 
 # -- dormant jobs ------------------------------------------------------------------------------------------------------

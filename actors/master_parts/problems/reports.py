@@ -27,6 +27,7 @@ class ProgressReports(TermPart):
         if framework.job is None:
             ctx.warn("unexpected_message", kind="ReportProgress", sender=framework.address)
             return
+        framework.awaited = message.awaited
         self.store(ctx, framework, message.progress)
 
     def store(self, ctx: Context, framework: FrameworkEntry, new: Progress) -> None:

@@ -67,8 +67,9 @@ class DormantJobs:
         self._unstored: OrderedDict[FrameworkId, None] = OrderedDict()
         term.operators.add_query(DEPENDENTS_QUERY, (self._list_dependents, number_position))
 
-    def _list_dependents(self, _view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
-        dependents = self._dependents.get(FrameworkId(match.get("framework_id", "")), ())
+    def _list_dependents(self, view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+        awaited_id = match.get("framework_id", "")
+        dependents = (job for job in view.viewer.frameworks() if awaited_id in job.awaited)
         for number, job in sorted((id_number(job.framework_id), job) for job in dependents):
             if number > after:
                 yield str(number), {"framework_id": job.framework_id, "number": number, "name": job.info.name}.copy, 1
@@ -138,6 +139,7 @@ class DormantJobs:
     def _make_dormant(self, ctx: Context, framework: FrameworkEntry, wait: JobWait) -> None:
         framework.suppressed = () if wait.demands else framework.info.roles
         self._term.frameworks.make_dormant(ctx, framework)
+        framework.awaited = wait.awaited
         self._term.progress_reports.store(ctx, framework, wait.progress)
         if wait.demands:
             self._term.offers.set_demand(ctx, framework, wait.demands)

@@ -321,7 +321,7 @@ class HostedScheduler(Actor):
         #: Whether these two lists have more than acknowledgements.
         self._is_urgent = self._is_next_urgent = False
         #: The last report on this connection, and whether the timer for the next one is set.
-        self._reported: Progress | None = None
+        self._reported: ReportProgress | None = None
         self._will_report = False
         #: When it last had an offer, an instruction or something to write.
         self._busy_us = 0
@@ -481,9 +481,11 @@ class HostedScheduler(Actor):
             return
 
         progress = progress_of(self.driver.author, ctx.now_us)
-        if progress != self._reported:
-            self._reported = progress
-            ctx.send(self._master, ReportProgress(self.framework_id, progress))
+        awaited = self.driver.author.state.awaited() if isinstance(self.driver.author, Batch) else []
+        report = ReportProgress(self.framework_id, progress, tuple(awaited[:MAX_FEW]))
+        if report != self._reported:
+            self._reported = report
+            ctx.send(self._master, report)
         if isinstance(self.driver.author, Batch):
             self._report_wait(ctx)
         elif progress.faults:

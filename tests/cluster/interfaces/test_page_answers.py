@@ -243,9 +243,13 @@ def test_a_kill_from_the_page_is_told_with_its_author(office: Office) -> None:
 
 def test_the_dialog_of_a_cancellation_names_the_job_that_waits(office: Office) -> None:
     page = office.open("ann", "#/jobs/first")
-    shows(page, "Awaited by second")
+    page.route("**/read?what=dependents*", lambda route: route.abort())
+    page.reload()
     page.get_by_role("button", name="Cancel").click()
+    shows(page.locator("#effect"), "Whether other jobs wait for it is not known")
 
+    page.unroute("**/read?what=dependents*")
+    shows(page, "Awaited by second")
     shows(page.locator("#effect"), rf"None of its tasks runs.* awaited by second \({office.numbers['second']}\)")
     page.keyboard.press("Escape")
 

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from mesos_actor.features.jobs.hosting import hosted
 from mesos_actor.features.page import reads
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
@@ -65,6 +66,18 @@ def test_others_read_only_what_their_rights_allow() -> None:
     assert len(bench.read("eve", "addresses")) == 1
     assert len(bench.read("eve", "usage")) == 2
     assert bench.read("", "usage") == 401
+
+
+def test_a_job_that_waits_for_another_is_named_while_its_scheduler_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hosted, "IDLE_PER_GROUP_US", 60_000_000)
+    bench = Bench()
+    tasks = [{"name": "t", "command": ["work"]}]
+    second = submit(bench.sim, "batch", {"name": "second", "role": "web", "after": [bench.batch], "task": tasks})
+    bench.sim.run(1.5)
+
+    assert [row["name"] for row in bench.read("ann", "dependents", id=bench.batch)] == ["second"]
+    assert not bench.sim.leader.cluster.frameworks[second].is_dormant
+    assert bench.read("ann", "dependents", id=second) == []
 
 
 def test_actors_are_listed_without_their_keys() -> None:

@@ -3,6 +3,7 @@
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { model } from "./model.js";
 import { command, commandLine, jobNumber, number, plural, sign, taskWords } from "./parts.js";
+import { read } from "./reads.js";
 import { problems } from "./sections.js";
 import { act, randomDigits } from "./stream.js";
 
@@ -13,7 +14,8 @@ const REASON = ["reason", "Reason, shown to others", "text", ""];
 const DEADLINE = ["deadline_s", "Deadline in seconds", "number", 0, 365 * 24 * 3600];
 const MAX_INSTANCES = 2 ** 31;
 
-// An action has a `label`, a `question`, its `effect`, the request's `body`, and the `words` of the same command.
+// An action has a `label`, a `question`, its `effect` (a text, or a function of `ui` that gives the present one), the
+// request's `body`, and the `words` of the same command.
 
 function ofService({ id, name, progress: p }) {
   const one = (verb, label, question, effect, more) => ({ label, question, effect, body: { do: verb, id }, words: () => ["service", verb, jobNumber(id)], ...more });
@@ -41,13 +43,20 @@ function ofCronJob({ id, name, progress: p }) {
   ];
 }
 
+function dependentsText(ui, id) {
+  const found = read(ui, { what: "dependents", id });
+  if (!found) return "Looking for jobs that wait for it …";
+  if (found.error) return "Whether other jobs wait for it is not known.";
+  const names = found.map((one) => `${one.name} (${one.number})`).join(", ");
+  return names && `It is awaited by ${names}: a job that needs its success will not run.`;
+}
+
 function ofFramework(f) {
   if (f.ended) return [];
   if (f.progress && f.connected && ["service", "cron"].includes(f.kind)) return (f.kind === "cron" ? ofCronJob : ofService)(f);
   const label = "Cancel";
   const ends = f.tasks ? `This kills ${plural(f.tasks, "task")}, and no more start.` : "None of its tasks runs, and none will start.";
-  const waiting = f.dependents.map((one) => `${one.name} (${one.number})`).join(", ");
-  const effect = `${ends} ${waiting && `It is awaited by ${waiting}: a job that needs its success will not run.`} It cannot be undone.`;
+  const effect = (ui) => `${ends} ${dependentsText(ui, f.id)} It cannot be undone.`;
   return [{ label, question: `${label} ${f.name}?`, effect, body: { do: "teardown", id: f.id }, words: () => ["cancel", `${f.number}`], typed: f.kind === "batch" ? "" : f.name }];
 }
 
@@ -123,7 +132,7 @@ function form(ui) {
       @input=${({ target }) => enter(ui, one, target)} /></label>`;
   };
   return html`<form @submit=${(event) => send(ui, event)}>
-    <h2 id="question">${question}</h2><p id="effect">${effect}</p>${fields.map(field)}
+    <h2 id="question">${question}</h2><p id="effect">${typeof effect === "function" ? effect(ui) : effect}</p>${fields.map(field)}
     ${typed ? html`<label>Type its name to confirm<input type="text" autocomplete="off" @input=${({ target }) => ((asked.entered = target.value), ui.redraw())} /></label>` : nothing}
     ${mistake ? nothing : command(commandLine(...words(values)))}
     <p role="alert" class="badtext">${mistake || refusal}</p>

@@ -212,7 +212,7 @@ export function job(ui) {
       ${hosts}
     </div>
     <section class="facts" aria-label="Facts">
-      ${frameworkActions(ui, { ...f, dependents })}${placeFacts(ui, f)}
+      ${frameworkActions(ui, f)}${placeFacts(ui, f)}
       <dl>
         ${f.kind === "batch" ? fact("Ends in about", left(f)) : fact(f.kind === "cron" ? "Schedule" : "Progress", progress(f))}
         ${f.kind === "service" && p ? [fact("Addresses", addresses(ui, f)), fact("Version", rollout(f))] : nothing}

@@ -1,4 +1,4 @@
-"""Tiles: the web page's one short row for each host, and the sums of the hosts' use by role and by framework.
+"""Tiles: the web page's one short row for each host, and the sums of the hosts' use by role.
 
 The mirror clears an agent's `made` when the agent changes, so a refresh recomputes only those tiles.
 """
@@ -105,7 +105,6 @@ class Tiles:
     def __init__(self) -> None:
         self.tiles: dict[AgentId, Tile] = {}
         self.roles: dict[str, Load] = {}
-        self.frameworks: dict[str, Load] = {}
         self._epoch = 0
         """Changes when a tile is removed, so that browsers get all tiles again."""
         self._version = 0
@@ -141,9 +140,8 @@ class Tiles:
             self._epoch = now_us
 
     def _count(self, tile: Tile, sign: int) -> None:
-        for (framework_id, role), load in tile.loads.items():
+        for (_, role), load in tile.loads.items():
             add(self.roles, role, load, sign)
-            add(self.frameworks, framework_id, load, sign)
 
     def cursor(self, visibility: Visibility) -> str:
         """Names the present tiles as `visibility` shows them."""

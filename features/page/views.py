@@ -15,6 +15,7 @@ from msgspec.structs import asdict
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.access.visibility import restricted_agent
+from mesos_actor.actors.master_parts.inspection.queries import held_by
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from mesos_actor.features.history.job_filter import MAX_VALUES
 from mesos_actor.features.jobs import summary as jobs
@@ -30,8 +31,7 @@ from mesos_actor.protocol.messages.history import ENDED_JOBS
 from mesos_actor.protocol.messages.jobs import KIND_LABEL
 from mesos_actor.protocol.messages.jobs import KINDS as JOB_KINDS
 from mesos_actor.protocol.messages.watching import TaskRow
-from mesos_actor.protocol.resources.bundle import MILLI
-from mesos_actor.protocol.task_state import TERMINAL
+from mesos_actor.protocol.resources.bundle import MILLI, Resources
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows import JsonObject
@@ -135,7 +135,6 @@ ROWS_PER_EVENT = 5
 """The cost of grouping one event into a story, in scanned rows."""
 _FAILING = ("agent-failing", "agent-withheld")
 _STANDARD = (*KINDS, "disk")
-_NOTHING: Load = [0, 0, 0, 0]
 
 
 def summary(scene: Scene) -> Parts:
@@ -243,7 +242,16 @@ def events(scene: Scene, query: Query) -> Parts:
 # -- frameworks -------------------------------------------------------------------------------------------------------
 
 
-def _standing(scene: Scene, framework: MirroredFramework) -> JobStanding:
+def _used(scene: Scene, framework: MirroredFramework) -> Resources:
+    if "page-used" not in framework.made:
+        scene.scanned += len(framework.tasks) + len(framework.executors)
+        executors = (executor.resources for executor in framework.executors.values())
+        framework.made["page-used"] = held_by(framework.tasks.values(), executors)
+    used: Resources = framework.made["page-used"]
+    return used
+
+
+def _standing(framework: MirroredFramework) -> JobStanding:
     row = framework.row
     job: JobStanding = {
         "framework_id": row.framework_id,
@@ -251,7 +259,7 @@ def _standing(scene: Scene, framework: MirroredFramework) -> JobStanding:
         "state": "removed" if row.unregistered_us else "active",
         "labels": row.info.labels,
         "outcome": row.outcome,
-        "tasks": scene.tiles.frameworks.get(row.framework_id, _NOTHING)[3],
+        "tasks": len(framework.tasks),
     }
     if row.progress:
         job["progress"] = row.progress.counts()
@@ -260,8 +268,7 @@ def _standing(scene: Scene, framework: MirroredFramework) -> JobStanding:
 
 def framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
     row = framework.row
-    load = scene.tiles.frameworks.get(row.framework_id, _NOTHING)
-    job = _standing(scene, framework)
+    job = _standing(framework)
     waiting = 0
     if "progress" in job:
         waiting = jobs.count_waiting(job["progress"])
@@ -283,8 +290,8 @@ def framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
         "outcome": row.outcome,
         "since_us": row.unregistered_us or row.registered_us,
         "deadline_us": row.deadline_us,
-        "tasks": load[3],
-        "used": amounts(load),
+        "tasks": job["tasks"],
+        "used": amounts(load_of(_used(scene, framework))),
         "cron_id": row.info.labels.get(jobs.CRON_LABEL, ""),
         # A job ends before its last report, so only `read_report` has the final counts.
         "progress": asdict(row.progress) if row.progress and not row.unregistered_us else None,
@@ -302,7 +309,7 @@ def frameworks(scene: Scene, query: Query) -> Parts:
     jobs, these are the recent ones and the cron jobs' last runs; `listings` has the others."""
     kinds = query.get("kinds", "").split()
     selection, words = parse_job_filter(query.get("q", ""))
-    known = [(job, _standing(scene, job)) for job in scene.visibility.frameworks()]
+    known = [(job, _standing(job)) for job in scene.visibility.frameworks()]
     found = [
         job
         for job, standing in known
@@ -394,35 +401,32 @@ def host(scene: Scene, query: Query) -> Parts:
 
 def roles(scene: Scene, query: Query) -> Parts:
     """The largest visible holders of the `resource` and of the custom resources. The roles and quotas are read."""
-    kind = KINDS.index(query["resource"]) if query.get("resource") in KINDS else 0
-    loads = scene.tiles.frameworks
-    holders = [job for job in scene.visibility.frameworks() if loads.get(job.row.framework_id, _NOTHING)[kind]]
-    scene.scanned += 10 * len(holders)
-    largest = nlargest(MAX_HOLDERS, holders, key=lambda job: loads[job.row.framework_id][kind])
+    holders = _holders(scene, query["resource"] if query.get("resource") in KINDS else KINDS[0])
     view = {
-        "holders": [framework_row(scene, job) for job in largest],
+        "holders": [framework_row(scene, job) for job, _ in holders.most_common(MAX_HOLDERS)],
         "holder_count": len(holders),
         "custom": _custom(scene),
     }
     return {"view": view, "usage": _usage(scene, query)}
 
 
+def _holders(scene: Scene, resource: str) -> Counter[MirroredFramework]:
+    """The visible jobs that use the resource -> thousandths of it."""
+    busy = [job for job in scene.visibility.frameworks() if job.tasks or job.executors]
+    scene.scanned += 10 * len(busy)
+    return Counter({job: milli for job in busy if (milli := _used(scene, job).scalar(resource))})
+
+
 def _custom(scene: Scene) -> list[JsonObject]:
     """The custom scalar resources with their totals from `status`, and their largest visible holders."""
-    held = {name: Counter[FrameworkId]() for name in sorted(scene.polls.resources) if name not in _STANDARD}
-    for job in scene.visibility.frameworks() if held else ():
-        scene.scanned += len(job.tasks)
-        for task in job.tasks.values():
-            for entry in task.resources.entries:
-                if entry.name in held and task.state not in TERMINAL:
-                    held[entry.name][task.framework_id] += entry.scalar
+    held = {name: _holders(scene, name) for name in sorted(scene.polls.resources) if name not in _STANDARD}
     return [
         {
             "name": name,
             "capacity": scene.polls.resources[name],
             "used": scene.polls.used.get(name, 0),
             "holders": [
-                {"id": holder, "name": scene.visibility.name_of(holder), "amount": milli / MILLI}
+                {"id": holder.row.framework_id, "name": holder.row.info.name, "amount": milli / MILLI}
                 for holder, milli in holders.most_common(MAX_HOLDERS)
             ],
             "holder_count": len(holders),

@@ -124,7 +124,7 @@ class JobRow(JobStanding):
     offers: NotRequired[int]
     """Until its end: the offers that it has yet to answer."""
     used: NotRequired[Amounts]
-    """Until its end: what its tasks hold."""
+    """Until its end: what its tasks and executors hold."""
     ends_in_ms: NotRequired[int | None]
     """With `progress`: an estimate of a batch's remaining time, once an instance has ended."""
     restarts: NotRequired[int]

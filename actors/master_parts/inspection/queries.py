@@ -14,7 +14,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -46,9 +46,10 @@ from mesos_actor.protocol.messages.values import Condition
 from mesos_actor.protocol.new_teams import is_own_team
 from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
 from mesos_actor.protocol.senders import UserBacklog
-from mesos_actor.protocol.task_state import SUSPENDED, TaskState
+from mesos_actor.protocol.task_state import SUSPENDED, TERMINAL, TaskState
 
 if TYPE_CHECKING:
+    from mesos_actor.protocol.messages import watching
     from mesos_actor.protocol.rows import Amounts, JsonObject
     from mesos_actor.protocol.rows.cluster import OfferRow, RoleRow, StatusRow
     from mesos_actor.protocol.rows.hosts import HostCondition, HostRow
@@ -450,7 +451,13 @@ def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
         row["ends_in_ms"] = _ends_in_ms(framework, view.now_us)
 
     row["offers"] = view.offers.count_of(framework.framework_id)
-    row["used"] = amounts(total(task.resources for task in framework.tasks.values() if task.held))
+    executors = (executor.info.resources for executor in view.cluster.executors_of(framework.framework_id))
+    row["used"] = amounts(held_by(framework.tasks.values(), executors))
+
+
+def held_by(tasks: Iterable[TaskEntry | watching.TaskRow], executors: Iterable[Resources]) -> Resources:
+    """Return what a job uses, for `jobs` and the web page. The GPUs of Python calls are their executors'."""
+    return total(chain((task.resources for task in tasks if task.state not in TERMINAL), executors))
 
 
 def _scale_state(scaling: Scaling, faults: tuple[Fault, ...]) -> ScaleState:

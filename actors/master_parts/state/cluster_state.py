@@ -689,6 +689,10 @@ class ClusterState:
         self.changes.note(("executor", agent.agent_id, framework, executor.info.executor_id))
         self._count_executor(framework, executor, 1)
 
+    def executors_of(self, framework_id: FrameworkId) -> list[ExecutorEntry]:
+        agents = (self.agents[agent_id] for agent_id in self._executor_agents.get(framework_id, ()))
+        return [executor for agent in agents for executor in agent.executors[framework_id].values()]
+
     def _count_executor(self, framework_id: FrameworkId, executor: ExecutorEntry, sign: int) -> None:
         framework = self.frameworks.get(framework_id)
         if framework is not None and framework.usage is not None:

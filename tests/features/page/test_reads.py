@@ -16,10 +16,10 @@ from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.simulation.world.commands import Run
 from mesos_actor.testing import cluster
-from tests.features.jobs.job_cluster import ask, submit
+from tests.features.jobs.job_cluster import ask, rows, submit
 from tests.features.page.page_scene import SHOP, make_teams
 from tests.features.user_actors.samples import Ledger
-from tests.simulation.gateways import page_server
+from tests.simulation.gateways import SimPage, page_server
 
 
 class Bench:
@@ -78,6 +78,21 @@ def test_a_job_that_waits_for_another_is_named_while_its_scheduler_runs(monkeypa
     assert [row["name"] for row in bench.read("ann", "dependents", id=bench.batch)] == ["second"]
     assert not bench.sim.leader.cluster.frameworks[second].is_dormant
     assert bench.read("ann", "dependents", id=second) == []
+
+
+def test_a_job_with_an_executor_uses_what_jobs_says() -> None:
+    bench = Bench()
+    sim = bench.sim
+    sim.actors(role="web", principal="ann").spawn(Ledger, name="books")
+    page = SimPage(bench.server, "ann", view="frameworks", kinds="actors")
+    sim.run(4)
+    (shown,) = page.read()["view"]["frameworks"]
+    (listed,) = rows(sim, "frameworks", framework_id=shown["id"])
+    (task,) = rows(sim, "tasks", framework_id=shown["id"])
+
+    assert shown["used"] == [listed["used"].get(name, 0) for name in ("cpus", "mem", "gpus")]
+    assert listed["used"]["mem"] == task["resources"]["mem"] + 48
+    assert shown["tasks"] == listed["tasks"]
 
 
 def test_actors_are_listed_without_their_keys() -> None:

@@ -119,7 +119,10 @@ class Actions:
         if progress is None:
             raise CallError(409, f"The version of {action.id} is not known now, so nothing was done; try again")
         if progress.version != action.version:
-            text = f"The service is now at version {progress.version} and not {action.version}, so nothing was done"
+            # This may be the repeat of a rollback that has worked, and whose answer was lost.
+            text = (
+                f"The service has gone from version {action.version} to {progress.version} meanwhile, and stays there"
+            )
             raise CallError(409, text)
 
 

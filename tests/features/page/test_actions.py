@@ -153,6 +153,7 @@ def test_a_rollback_survives_a_failover_and_is_not_repeated_from_a_stale_dialog(
 
     assert rolled_back != 2
     assert act(sim, page, "rollback", shop, version=2) == 409 and instruct(sim, shop)["version"] == rolled_back
+    assert f"has gone from version 2 to {rolled_back}".encode() in page.actions[-1][1].body
 
 
 @pytest.mark.slow

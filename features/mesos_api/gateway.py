@@ -112,6 +112,9 @@ class MasterGateway(FeedActor):
             self.feed.admit(ctx, request, route)
         elif self.feed.mirror.http_secrets() is None:
             answer(ctx, request, 503, "No leading master has answered yet, so the secret cannot be checked")
+        elif session_in(request.headers) and not self.feed.is_current:
+            # The session may be newer than the mirror. A browser takes 401 for its end, also in a sign-out.
+            answer(ctx, request, 503, "No leading master answers, so the session cannot be checked")
         elif session_in(request.headers):
             # Not the challenge `Basic`, for which a browser would ask for a password.
             answer(ctx, request, 401, headers=(("WWW-Authenticate", "Bearer"),))

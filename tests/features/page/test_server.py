@@ -364,6 +364,21 @@ def test_requests_are_checked_and_bounded(monkeypatch: pytest.MonkeyPatch) -> No
     assert status("/page/stream?view=hosts", "bob") == 200
 
 
+def test_only_a_gateway_with_a_leader_says_that_a_session_has_ended() -> None:
+    sim = cluster(1)
+    gateway = page_server(sim, "gateway")
+
+    def sign_out() -> int:
+        sim.run(30)
+        exchange = gateway.request("/page/sign-out", b"{}", {"authorization": f"Bearer session~{'0' * 64}"}, "")
+        sim.run(1)
+        return exchange.status
+
+    assert sign_out() == 401
+    sim.masters[0].host.pause(60_000_000)
+    assert sign_out() == 503
+
+
 def test_a_view_that_fails_says_so_and_leaves_the_gateway_running(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(views.VIEWS, "roles", lambda scene, query: query["missing"])
     sim = cluster(1)

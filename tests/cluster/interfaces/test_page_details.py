@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -300,6 +301,8 @@ def test_files_follow_links_save_any_name_and_let_back_go_up(tab: Any) -> None:
 # -- the layout
 
 IS_READABLE = """element => {
+    element.scrollIntoViewIfNeeded();
+    document.querySelectorAll("*").forEach((box) => (box.scrollLeft = 0));
     const range = document.createRange();
     range.selectNodeContents(element);
     const text = range.getBoundingClientRect();
@@ -310,7 +313,7 @@ IS_READABLE = """element => {
     }
     return text.width > 0 && text.right <= innerWidth;
 }"""
-"""Whether none of the element's text is cut off, or needs scrolling."""
+"""Whether none of the element's text is cut off, or needs scrolling sideways."""
 
 
 @pytest.mark.parametrize("width", [1280, 390])
@@ -327,9 +330,6 @@ def test_names_items_reasons_and_limits_can_be_read(lab: Cluster, tab: Any, widt
     }
     for view, selectors in views.items():
         tab.goto(f"#/{view}")
-        for selector in selectors:
-            tab.locator(selector).first.scroll_into_view_if_needed()
+        for selector in selectors:  # a late answer can still move or replace the element
+            until(partial(tab.locator(selector).first.evaluate, IS_READABLE), f"{selector} can be read")
         tab.screenshot(path=tmp_path / f"{view.replace('/', '-')}.png")
-        tab.evaluate("document.querySelectorAll('*').forEach((box) => (box.scrollLeft = 0))")
-        for selector in selectors:
-            assert tab.locator(selector).first.evaluate(IS_READABLE), selector

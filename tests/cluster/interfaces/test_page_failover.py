@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
 import ssl
 from collections.abc import Iterator
 from http.client import HTTPSConnection
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -51,6 +53,13 @@ def ask(masters: Masters, number: int, method: str, path: str, headers: dict[str
         return response.status, response.getheader("Access-Control-Allow-Origin")
 
 
+def wait_for_successor(masters: Masters, tab: Any, leader: int) -> None:
+    """The count of masters alone proves nothing: it also passes through two while their first answers arrive."""
+    others = "|".join(re.escape(masters.names[number - 1]) for number in masters.numbers if number != leader)
+    tab.get_by_role("heading", name=re.compile(f"({others}) leads")).wait_for()
+    tab.get_by_text("2 of 3 masters answering").wait_for()
+
+
 def test_a_page_from_a_link_goes_on_at_another_master(masters: Masters) -> None:
     leader = start(masters)
     home = f"https://{masters.names[leader - 1]}"
@@ -77,16 +86,15 @@ def test_a_page_from_a_link_goes_on_at_another_master(masters: Masters) -> None:
         view = "/page/view?view=hosts"
         from_home = {"Origin": home, "Sec-Fetch-Site": "same-site"}
         from_task = from_home | {"Origin": "https://127.0.0.1:31000"}
-        assert ask(masters, others[0], "GET", view, from_home | session) == (200, home)
+        until(lambda: ask(masters, others[0], "GET", view, from_home | session) == (200, home), "its gateway answers")
         assert ask(masters, others[0], "GET", view, from_task | session) == (403, None)
         assert ask(masters, others[0], "OPTIONS", view, from_task) == (401, None)
         assert ask(masters, others[0], "GET", "/state", from_home | session) == (403, None)
         assert ask(masters, others[0], "GET", view, from_home | {"Authorization": f"Bearer {password}"}) == (403, None)
 
         masters.kill(leader)
-        tab.get_by_text("2 of 3 masters answering").wait_for()
-        assert tab.inner_text("h1") in [f"{masters.names[number - 1]} leads" for number in others]
-        assert tab.locator(".outage").count() == 0
+        wait_for_successor(masters, tab, leader)
+        tab.locator(".outage").wait_for(state="detached")
         go_to(tab, "Jobs")
         tab.get_by_role("link", name="web").first.click()
         scale(tab, 2)
@@ -118,7 +126,7 @@ def test_a_page_behind_nginx_outlasts_the_leader(masters: Masters) -> None:
         tab.get_by_role("heading", name=f"{masters.names[leader - 1]} leads").wait_for()
 
         masters.kill(leader)
-        tab.get_by_text("2 of 3 masters answering").wait_for()
+        wait_for_successor(masters, tab, leader)
         tab.reload()
         go_to(tab, "Jobs")
         tab.get_by_role("link", name="web").first.click()
@@ -131,8 +139,8 @@ def test_a_page_behind_nginx_outlasts_the_leader(masters: Masters) -> None:
         with tab.expect_response(lambda response: response.status == 502 and "/stream" in response.url):
             pass
         with tab.expect_request(lambda request: "/stream" in request.url):
-            pass  # by the next try, the page has shown what it makes of nginx's answer
-        assert tab.inner_text(".outage").strip().startswith("The page's server does not answer; trying again.")
+            pass  # by the next try, the page has taken in nginx's answer
+        tab.locator(".outage", has_text=re.compile(r"^\s*The page's server does not answer; trying again")).wait_for()
         assert [address for address in asked if not address.startswith(url)] == []
 
 

@@ -232,8 +232,8 @@ def test_paging_ends_for_every_question(what: str) -> None:
             "agents, agents/kinds, agents/named, frameworks, tasks, "
             "offers, endpoints, roles, access, "
             "why, events, audit, secrets, keys, cluster-keys, maintenance, quotas, resources, volumes, "
-            "queue, timeline, shares, demand, time-limits, time-limits/verdict, teams, pools/list, slurm/jobs, "
-            "slurm/trial, release, checkpoints/find, checkpoints/handed, checkpoints/hosts, not 'moon'",
+            "queue, timeline, shares, demand, time-limits, time-limits/verdict, teams, jobs/dependents, pools/list, "
+            "slurm/jobs, slurm/trial, release, checkpoints/find, checkpoints/handed, checkpoints/hosts, not 'moon'",
         ),
         (Query(OperationId("q"), "tasks", limit=0), "Query.limit must be positive, not 0"),
         (Query(OperationId("q"), "agents", after="x"), "Query.after must be the 'next' of a page before, not 'x'"),

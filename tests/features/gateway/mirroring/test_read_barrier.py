@@ -11,10 +11,11 @@ from mesos_actor.features.gateway.mirroring import read_barrier
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.watching import Watch
+from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.simulation.cluster.interfaces.gateway import JSON, SimGateway
 from mesos_actor.simulation.world.http import Exchange
 from mesos_actor.testing import SimCluster, cluster
-from tests.features.jobs.job_cluster import ask
+from tests.features.jobs.job_cluster import ask, submit
 from tests.simulation.gateways import SimPage, page_server
 
 
@@ -29,23 +30,18 @@ def get(gateway: SimGateway, target: str, principal: str = "cluster") -> Exchang
     return gateway.request(target, b"", {}, principal, "GET")
 
 
-@pytest.mark.parametrize(
-    ("target", "key"),
-    [
-        ("/weights", ""),
-        ("/roles", ""),
-        ("/api/v1", ""),
-        ("/page/view?view=roles", ""),
-        ("/page/view?view=roles", "ann"),
-    ],
-)
-def test_a_read_sees_the_write_before_it(target: str, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def slow_feed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(changes, "MIN_PAUSE_US", changes.MAX_PAUSE_US)  # as in a busy cluster
     monkeypatch.setattr(changes, "MAX_ROWS", 2)  # a write takes many pages
+
+
+@pytest.mark.usefixtures("slow_feed")
+@pytest.mark.parametrize("target", ["/weights", "/roles", "/api/v1"])
+def test_a_read_sees_the_write_before_it(target: str) -> None:
     sim = cluster(1, masters=3)
     writer = page_server(sim, "writer")
-    reader = page_server(sim, "reader", key)
-    SimPage(reader, "cluster", view="roles")  # keeps a view in the cache
+    reader = page_server(sim, "reader")
     sim.run(5)
 
     for turn in range(3):
@@ -56,6 +52,21 @@ def test_a_read_sees_the_write_before_it(target: str, key: str, monkeypatch: pyt
 
         ask(sim, SetRoleWeight(OperationId(f"order{turn}"), Role(f"order{turn}"), 2_000), "cluster")
         assert b"order%d" % turn in answered(sim, get(reader, target)).body
+
+
+@pytest.mark.usefixtures("slow_feed")
+@pytest.mark.parametrize("key", ["", "ann"], ids=["gateway", "own process"])
+def test_a_view_of_the_web_page_sees_the_jobs_that_were_submitted_before_it(key: str) -> None:
+    sim = cluster(1, masters=3)
+    reader = page_server(sim, "reader", key)
+    SimPage(reader, "cluster", view="frameworks")  # keeps the view in the cache
+    sim.run(5)
+
+    for turn in range(3):
+        batch = {"name": f"job{turn}", "hold": True, "task": [{"name": "t", "command": ["true"]}]}
+        submitted = {submit(sim, "batch", batch) for _ in range(15)}
+        read = answered(sim, get(reader, "/page/view?view=frameworks", LOCAL if key else "cluster"))
+        assert {job["id"] for job in json.loads(read.body)["view"]["frameworks"]} >= submitted
 
 
 def test_waits_for_a_silent_leader_are_bounded_in_time_and_number(monkeypatch: pytest.MonkeyPatch) -> None:

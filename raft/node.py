@@ -576,9 +576,7 @@ class RegistryPort:
     def _on_propose(self, sender: Address, message: Propose) -> None:
         replica = self.replica
         term = self.replica.engine.term
-        if refusal := self.disk_status.refusal(message.command):
-            self._refuse(sender, message.operation_id, "full", refusal)
-        elif not replica.leadership.ready:
+        if not replica.leadership.ready:
             self._refuse(sender, message.operation_id, "not-leading", "This master does not lead", self.leader())
         elif message.term != term:
             text = f"Proposed in term {message.term}, but it is term {term}"
@@ -587,6 +585,8 @@ class RegistryPort:
             self._refuse(sender, message.operation_id, "full", f"{MAX_PENDING} proposals wait; ask again")
         elif replica.leadership.transferring or self._held:
             self._held.append((sender, message))
+        elif refusal := self.disk_status.refusal(message.command):  # only now, for the next leader may have space
+            self._refuse(sender, message.operation_id, "full", refusal)
         else:
             proposal = proposal_of(message)
             data = encode_proposal(proposal)

@@ -311,7 +311,6 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
     assert bench.left() == []
 
 
-@pytest.mark.thorough
 def test_a_teams_network_leads_to_a_metadata_service_only_with_that_right(bench: NetworkBench, tmp_path: Path) -> None:
     """The service is our own, at the other host. The packets are handwritten, which no filter of connect(2) sees."""
     service = str(METADATA_IPV4[0])
@@ -343,6 +342,7 @@ def opening_packet(source: str, target: str, port: int) -> bytes:
     return header + struct.pack("!HH", -int.from_bytes(covered) % 0xFFFF, 0)
 
 
+@pytest.mark.thorough
 def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench, tmp_path: Path) -> None:
     isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/29", find_address=lambda: HOST)
     isolator.start(Log())

@@ -18,6 +18,11 @@ resources = "cpus:1;mem:1GiB"
 max = 1
 commands = { launch = "true", terminate = "true" }
 """
+CRON = """
+name = "daily"
+schedule = "@daily"
+task = [{ name = "nothing", shell = "true" }]
+"""
 
 
 def assert_conforms(printed: Any, declared: Any) -> None:
@@ -44,13 +49,17 @@ def test_real_answers_have_the_declared_keys_and_types(bare: Cluster) -> None:
     until(lambda: any(job["finished"] for job in bare.json("history", "jobs")), "the history has the task")
 
     # No offer lasts here. mypy checks the one place that makes their rows.
-    for command in PRINTED.keys() - {"why JOB", "offers", "submit FILE", "apply FILE", "wait JOB"}:
+    for command in PRINTED.keys() - {"why JOB", "offers", "submit FILE", "apply FILE", "wait JOB", "cron backfill"}:
         assert_conforms(bare.json(*command.replace("JOB", "live").split()), PRINTED[command])
     assert_conforms(bare.json("show", "ended"), PRINTED["show JOB"])
     assert_conforms(bare.json("wait", "ended"), PRINTED["wait JOB"])
     assert_conforms(msgspec.json.decode(bare.ok("submit", "--json", "--hold", "--", "true")), PRINTED["submit FILE"])
     assert_conforms(bare.json("apply", str(pool)), PRINTED["apply FILE"])
     assert_conforms(bare.json("tasks", "ended"), PRINTED["tasks"])
+    cron = bare.directory / "cron.toml"
+    cron.write_text(CRON)
+    bare.ok("apply", str(cron))
+    assert_conforms(bare.json("cron", "backfill", "daily", "--since", "3d", "--dry-run"), PRINTED["cron backfill"])
 
     explanations = [row for subject in ("live", "ended", "t.0", host) for row in bare.json("why", subject)]
     assert {row["kind"] for row in explanations} == {"framework", "agent", "task", "host", "holder"}

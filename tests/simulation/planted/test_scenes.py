@@ -15,7 +15,7 @@ from mesos_actor.testing import ActorFailed, SimCluster
 from tests.raft.faults import Trial, setting
 from tests.raft.wild import run_wild, weather
 from tests.simulation.planted import job_scenes, outage_scenes
-from tests.simulation.planted.bugs import OF_CHECKPOINTS, OF_EXECUTORS, OF_STORES, PLANTABLE
+from tests.simulation.planted.bugs import OF_CHECKPOINTS, OF_EXECUTORS, OF_HANDED_FILES, OF_STORES, PLANTABLE
 from tests.simulation.planted.interface_runs import FURTHER_SEEDS, WITNESSES, Witness, broken_invariant
 from tests.simulation.planted.loaded import plant_in_this_process
 
@@ -66,7 +66,7 @@ def _unjudged(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_every_bug_has_a_scene() -> None:
-    with_own_tests = {bug.name for bug in (*OF_STORES, *OF_CHECKPOINTS, *OF_EXECUTORS)}
+    with_own_tests = {bug.name for bug in (*OF_STORES, *OF_CHECKPOINTS, *OF_HANDED_FILES, *OF_EXECUTORS)}
 
     assert {*job_scenes.SCENES, *outage_scenes.SCENES, *DRAWN_RUNS, *WITNESSES, *with_own_tests} == set(PLANTABLE)
 

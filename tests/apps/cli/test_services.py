@@ -257,3 +257,26 @@ def test_apply_says_why_no_instance_will_start(
     job["state"] = "disconnected"
     with pytest.raises(MesosActorError, match="restored backup, run `mesos-actor cancel 7`"):
         list(deploy(Connection(), deployment, Options()))
+
+
+@pytest.mark.parametrize("answer_count", [0, 1, 2])
+def test_apply_creates_a_service_anew_whose_removal_ends_at_any_step(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer_count: int
+) -> None:
+    (tmp_path / "web.toml").write_text('name = "web"\nrole = "ads"\nshell = "run"\n')
+    live = [row(number=7, name="web", roles=["ads"], labels={"mesos-actor/kind": "service"})]
+    answers = [updating(behind=0) | {"instances": 0, "spec": {}, "removing": True}] * answer_count
+
+    def instruct(*_: object) -> object:
+        if answers:
+            return answers.pop()
+        live.clear()
+        raise Unavailable("Job 7 has ended, or is not known")
+
+    monkeypatch.setattr(jobs, "named", lambda *_: live)
+    monkeypatch.setattr(jobs, "instruct", instruct)
+    monkeypatch.setattr(jobs, "submit", lambda *_: "c-0008")
+    monkeypatch.setattr(advice, "obstacle", lambda *_: "")
+
+    applied = deploy(Connection(), read_deployment(tmp_path / "web.toml", {}), Options())
+    assert [(one["change"], one["framework_id"]) for one in applied] == [("created", "c-0008")]

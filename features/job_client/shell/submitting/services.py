@@ -92,7 +92,14 @@ class ServiceStep(Step):
         if self.job is not None:
             self._stale = self._find_stale_tasks(self.job, survey)
             if self._stale or not (self._is_as_written() and survey.is_own(self.job)):
-                self._plan = instruct_service(self.cluster, self.job, instructions.Plan(self._data))
+                try:
+                    self._plan = instruct_service(self.cluster, self.job, instructions.Plan(self._data))
+                except Unavailable:
+                    if self._is_live(self.job):
+                        raise
+                    self.job = None
+                    self.compare(survey, dry_run=dry_run)
+                    return
         if self._spec.has_image():
             self._check_volumes(pins)
         if self.job is None or self._plan:

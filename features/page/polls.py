@@ -19,7 +19,7 @@ from mesos_actor.protocol.ids import Address, Node, OperationId, address, node_o
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF
 from mesos_actor.protocol.messages.raft import DescribeMember, MemberDescription
-from mesos_actor.protocol.resources.amounts import scalars
+from mesos_actor.protocol.resources.text import scalars
 from mesos_actor.protocol.senders import Sender
 
 PREFIX = "page-"

@@ -2,5 +2,5 @@
 
 `bundle` defines the main type, `Resources`, a sum of entries. `entry` defines one entry, `ranges` sets of integers,
 `text` parsing and formatting, `details` and `operations` reservations and persistent volumes, `remainder` repeated
-subtraction, `amounts` the form in the rows of queries, and `attributes` agent properties that are not allocated.
+subtraction, and `attributes` agent properties that are not allocated.
 """

@@ -418,3 +418,16 @@ def size_text(size_bytes: float) -> str:
     divisor, unit = byte_unit(size_bytes)
     scaled = size_bytes / divisor
     return f"{scaled:.0f} {unit}" if unit == "B" or scaled >= 100 else f"{scaled:.1f} {unit}"
+
+
+def scalars(resources: Mapping[str, float | str] | None) -> dict[str, float]:
+    """Return the scalar resources of a row's field by name, with reserved ones such as `cpus(web)` added in.
+    Revocable ones are kept apart, as `cpus_revocable`."""
+    found: dict[str, float] = {}
+    for key, value in (resources or {}).items():
+        if not isinstance(value, str):
+            name = key.partition("(")[0]
+            if key.endswith("(/revocable)"):
+                name += "_revocable"
+            found[name] = found.get(name, 0) + value
+    return found

@@ -10,8 +10,7 @@ from mesos_actor.apps.terminal.cells import Quantity, age, amount, duration, usa
 from mesos_actor.apps.terminal.table import WIDE, Column, RowT
 from mesos_actor.features.jobs.summary import submitted_kind
 from mesos_actor.protocol.ids import id_number
-from mesos_actor.protocol.resources.amounts import scalars
-from mesos_actor.protocol.resources.text import amount_text
+from mesos_actor.protocol.resources.text import amount_text, scalars
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.cluster import OfferRow

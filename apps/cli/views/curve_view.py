@@ -11,7 +11,7 @@ from mesos_actor.apps.terminal.cells import duration, printable, size
 from mesos_actor.apps.terminal.style import Style
 from mesos_actor.features.curves.shell.reading import read_curves
 from mesos_actor.protocol.curves import Curve, Point, merge_points
-from mesos_actor.protocol.resources.amounts import scalars
+from mesos_actor.protocol.resources.text import scalars
 from mesos_actor.runtime.client import Client
 
 if TYPE_CHECKING:

@@ -38,7 +38,7 @@ from mesos_actor.features.jobs.summary import (
     state_of,
 )
 from mesos_actor.protocol.errors import InvalidInput, NotFound
-from mesos_actor.protocol.resources.amounts import scalars
+from mesos_actor.protocol.resources.text import scalars
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 lazy from mesos_actor.protocol.suggestions import command

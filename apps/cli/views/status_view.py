@@ -14,7 +14,7 @@ from mesos_actor.apps.terminal.listing import watchable
 from mesos_actor.apps.terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
 from mesos_actor.apps.terminal.table import VIEW
 from mesos_actor.features.jobs.summary import away_text
-from mesos_actor.protocol.resources.amounts import scalars
+from mesos_actor.protocol.resources.text import scalars
 from mesos_actor.runtime.connection import Connection
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ ANSWERS = {
     "What changed at 03:10?": ("agent-cordoned", "new memory"),
     "Which host is broken?": ("h2 disconnected,cordoned", "new memory"),
     "When will a batch end?": ("Progress: 1/5 finished, 2 running. At this speed the job ends in ",),
-    "Is a team at its quota?": ("ml ", "2/2"),
+    "Is a team or a user at a limit?": ("ml ", "2/2"),
     "Who leads, and does a master lag?": (r"\* leader", "LAG"),
     "What does a task print?": ("connecting",),
     "Who requested that?": ("cluster 127.0.0.1", "limits=gpus:2"),

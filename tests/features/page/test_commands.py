@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 import pytest
 
 from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.resources.amounts import scalars
+from mesos_actor.protocol.resources.text import scalars
 from tests.features.history.old_cluster import batch, team_cluster, type_command
 from tests.features.jobs.job_cluster import instruct, outcome, submit
 from tests.simulation.gateways import SimPage, page_server

@@ -60,6 +60,8 @@ CHANGED_AFTER = {
     Release(0, 5): ("cron list[*].spec.notify", "cron list[*].spec.preemptible", "cron list[*].spec.priority"),
     # A report suggests no rerun of somebody else's job.
     Release(0, 6): ("show 9.report*.rerun", "show 9.report.notes"),
+    # A job's use includes its executors, which only the actor's job has.
+    Release(0, 7): ("*[actors-default *].used.*", "show 0.job.used.*"),
 }
 """What differs in the samples of a release, and of those before it."""
 

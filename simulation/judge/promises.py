@@ -61,154 +61,112 @@ SLOW_CAUSES: dict[str, str] = {
 failures have the grade *wrong*, and so has a wait that never ends."""
 
 
+@enum.unique
 class Exemption(enum.Enum):
-    """A documented reason for which work may wait, be killed or run again without breaking a promise. Each names a page
-    of docs/, and quotes the words there that say so.
+    """A documented reason for which work may wait, be killed or run again without breaking a promise. Each quotes the
+    words of docs/reference/promises.md that grant it.
 
-    A test holds each sentence against its page. If users would not accept a sentence, the behaviour is no exemption
+    A test holds each quotation against that page. If users would not accept the sentence, the behaviour is no exemption
     but a fault.
     """
 
     # Why work may wait beside free capacity.
-    PLANNED_START = (
-        "work/queue.md",
-        "Later jobs may pass the planned job only if they end before that time, or fit beside the planned job.",
-    )
-    DECLINED_CAPACITY = (
-        "work/queue.md",
-        "A framework that has declined the gathered capacity waits longer for the next try",
-    )
-    CAPACITY_IS_KEPT = "work/services.md", "An instance that has run **keeps its resources**"
-    GOES_BEFORE_REPLACEMENTS = "work/services.md", "Only a role below its guarantee, or a higher priority, goes earlier"
-    HAS_MORE = "work/elastic.md", "If fair share does not put you first, that happens when your job is overdue"
-    REPLACEMENT_WAS_PREEMPTED = (
-        "work/autoscaling.md",
-        "If it has no instance to give up, the next attempt of a preempted replacement is not preemptible.",
-    )
-    STOP_FIRST_NEEDS_ONE_MORE = "work/autoscaling.md", "one more instance is safe from preemption during the update"
-    GUARANTEE_IS_KEPT = "operate/quotas.md", "An unused guarantee stays idle"
-    QUOTA_LIMIT = "operate/quotas.md", "The role just gets no more until it is below the limit."
-    CORDON = "operate/maintenance.md", "A **cordon** keeps new tasks off a host."
-    SICK_HOST = "operate/health.md", "While the check fails, no new task starts on the host."
-    HOST_RESTS = "operate/health.md", "no task starts there until h3 has stayed up twice as long as between its crashes"
-    AWAITS_VOLUME = "work/volumes.md", "An instance always runs on the volume's host, and waits while that host is away"
-    AWAITS_CHECKPOINT = (
-        "work/batches.md",
-        "While a host that may have the newest checkpoint is away, the instance waits",
-    )
-    AWAITS_FILES = "reference/promises.md", "A host with files that an earlier step has handed on is away or gone."
-    OWNER_HAS_LEFT = "operate/teams.md", "The person's running tasks go on, but the jobs start no new tasks"
-    RESERVED = "work/volumes.md", "A **reservation** sets resources of one host aside for a role"
-    OUTLASTS_HOST = "operate/ephemeral.md", "no task whose time limit reaches beyond its end"
-    USER_LIMIT = "operate/quotas.md", "Her further jobs wait, even while the cluster is idle."
-    MAXIMUM_TIME = "operate/quotas.md", "A waiting job above a new maximum waits until you `update` it"
-    FAILING_HOST = "operate/monitoring.md", "keeps that job away from the host"
-    REFUSING_HOST = (
-        "operate/monitoring.md",
-        "The refusing host is tried again after 2 s, and then at growing intervals of up to a minute.",
-    )
-    AWAITS_LOST_INSTANCE = (
-        "work/services.md",
-        "With `at_most_one = true`, the instance is replaced only when the host is back",
-    )
-    KEEPS_FAILING = "work/services.md", "An instance that has kept failing for ten minutes gives its resources up"
-    NEEDS_LASTING_HOST = "work/services.md", "Such a service uses no [ephemeral host]"
-    SUSPECTS_NETWORK = (
-        "operate/recovery.md",
-        "suspects its own network, and gives up no host for five minutes",
-    )
-    GANG_AWAITS_HOST = "work/gangs.md", "The other ranks run on until there is capacity to replace the missing ones"
-    HELD_BY_RESTORE = "operate/recovery.md", "The batches and cron jobs of the backup are **held**"
-    RESTORE_AWAITS_HOSTS = "operate/recovery.md", "No task of any job starts until all hosts are back"
-    NEWER_THAN_BACKUP = "operate/recovery.md", "keeps its running tasks, but starts no other tasks"
-    LOST_TOO_OFTEN = "work/batches.md", "unless three different hosts were lost under it"
+    PLANNED_START = "The capacity is kept for an earlier job's planned start."
+    DECLINED_CAPACITY = "If your own framework has declined such capacity"
+    CAPACITY_IS_KEPT = "The capacity belongs to a service's instance that is down."
+    GOES_BEFORE_REPLACEMENTS = "A role below its guarantee, or a higher priority, goes before the replacement"
+    HAS_MORE = "but you have used more than its user, and your job is not overdue yet"
+    REPLACEMENT_WAS_PREEMPTED = "the next attempt of a preempted replacement is not preemptible"
+    STOP_FIRST_NEEDS_ONE_MORE = "A service at its minimum needs one more task for its update."
+    GUARANTEE_IS_KEPT = "The capacity is kept for another role's guarantee"
+    QUOTA_LIMIT = "Your role has reached its limit"
+    CORDON = "The host is cordoned, or has a maintenance ahead."
+    SICK_HOST = "The host's health check fails"
+    HOST_RESTS = "the host rests after crashes"
+    AWAITS_VOLUME = "The task's volume is on another host."
+    AWAITS_CHECKPOINT = "A host that may have the instance's checkpoint is away."
+    AWAITS_FILES = "A host with files that an earlier step has handed on is away or gone."
+    OWNER_HAS_LEFT = "The job's owner has left the team."
+    RESERVED = "is reserved for one"
+    OUTLASTS_HOST = "The host ends before the task's time limit does"
+    USER_LIMIT = "you have reached the limit for each user"
+    MAXIMUM_TIME = "the limit is above the operator's maximum"
+    FAILING_HOST = "The job keeps failing on that host."
+    REFUSING_HOST = "The host has refused a checkpoint within the last minute."
+    AWAITS_LOST_INSTANCE = "A service with `at_most_one` waits for the host of its lost instance"
+    KEEPS_FAILING = "has kept failing for ten minutes, and has given its capacity up"
+    NEEDS_LASTING_HOST = "uses no ephemeral host"
+    SUSPECTS_NETWORK = "Most hosts were lost at once, so the leader still waits for them."
+    GANG_AWAITS_HOST = "A gang's other ranks run on until there is capacity to replace those of a lost host."
+    HELD_BY_RESTORE = "A backup was restored, and the job is held"
+    RESTORE_AWAITS_HOSTS = "the leader still waits for a host"
+    NEWER_THAN_BACKUP = "is newer than the backup"
+    LOST_TOO_OFTEN = "Three different hosts were lost under the task."
 
     # Why a process may start above its role's limit.
-    KEEPS_RESERVATIONS = "operate/quotas.md", "Tasks still start in the role's own reservations"
+    KEEPS_RESERVATIONS = "The process runs in the role's own reservation"
 
     # Why a process may be killed.
-    CANCELLED = "work/batches.md", "mesos-actor cancel count"
-    OPERATOR = "work/batches.md", "an operator's `kill`"
-    REQUEUED = "work/batches.md", "stop the running ones, to run them again"
-    TIME_LIMIT = "reference/job-files.md", "An instance that runs longer fails"
-    WARNED = "work/batches.md", "Five minutes before the limit, the program gets SIGUSR1"
-    IDLE_LIMIT = "work/gpus.md", "A task that has been idle for the whole limit is stopped, and has failed."
-    BATCH_HAS_FAILED = "work/batches.md", "the sixth failed instance stops the whole batch"
-    FIRST_TEN_HAVE_FAILED = "work/batches.md", "If the first ten instances of a group all fail"
-    GANGS_FATE = "work/gangs.md", "If a rank ends in another way, the others are stopped."
-    HELPERS_FATE = "work/services.md", "the main task is stopped and has failed"
-    PARENT_HAS_ENDED = "work/elastic.md", "Any job can also be cancelled at another's end"
-    DRAIN = "operate/maintenance.md", "A **drain** also moves the running ones away."
-    NOT_READY_YET = "operate/maintenance.md", "An instance that is not ready yet serves nobody"
-    VOLUME_MOVES = "work/volumes.md", "The tasks that use the volume are stopped"
-    HOST_IS_STOPPED = "operate/maintenance.md", "Each task gets its own `stop_signal` and `kill_grace`"
-    GPU_HAS_GONE = "operate/health.md", "a task whose own card has been missing for a minute is stopped"
-    HOST_LEAVES = "operate/ephemeral.md", "tasks get their warning signals and are stopped"
-    LAUNCH_HAS_FAILED = "operate/pools.md", "A host that fails to launch or does not join is terminated."
-    HOST_STAYED_AWAY = "operate/pools.md", "is terminated, with its tasks, after it has been away for `boot_timeout`"
-    HOST_WAS_REMOVED = (
-        "operate/ephemeral.md",
-        "If the host was only cut off, the agent ends the tasks and exits when the network is back.",
-    )
-    CHECKPOINT_WAIT_IS_OVER = (
-        "work/batches.md",
-        "If the failed instance still runs there, it is stopped when the host returns.",
-    )
-    UNHEALTHY = "work/services.md", "When the **health check** fails, the instance is killed and replaced."
-    UPDATE = "work/services.md", "An old instance stops only when its replacement"
-    STOP_FIRST = "work/services.md", 'if two instances cannot run side by side, set `order = "stop-first"`'
-    FAILED_UPDATE = (
-        "work/services.md",
-        "If the new version fails, the service returns to the last good version by itself",
-    )
-    ADDRESS_HAS_MOVED = "work/configuration.md", "a service restarts instance by instance"
-    SCALED_DOWN = "work/services.md", "Scaling down stops unready instances first"
-    REPLACED = "operate/recovery.md", "A task is stopped at its host's return only if its replacement was launched"
-    INSTANCE_HAS_RETURNED = "operate/recovery.md", "A replacement that is just starting is then stopped"
-    DISTANCE_IS_TAKEN = "operate/recovery.md", "or if it is a service's instance that would now break a constraint"
-    FOR_GUARANTEE = "operate/quotas.md", "The waiting task is within its role's guarantee but fits nowhere."
-    FOR_PRIORITY = "operate/quotas.md", "The victim has a lower priority in the same role"
-    FOR_FAIR_SHARE = "work/elastic.md", "A preemptible task is stopped for another role, or another user of its role"
-    FOR_REPLACEMENT = "work/services.md", "may take the capacity of [preemptible work](elastic.md) at once"
-    FOR_OWN_JOB = (
-        "work/elastic.md",
-        "A service's extra instances are also stopped in this way for the other jobs of the same user.",
-    )
-    FOR_OVERDUE = (
-        "work/elastic.md",
-        "Any preemptible work gives up capacity for a single task or gang of a job that is overdue",
-    )
-    REVOKED = "operate/quotas.md", "When the regular tasks need their share back, the agent kills revocable ones"
-    SCHEDULER_GAVE_UP = "reference/job-files.md", "How long the tasks keep running if its scheduler keeps failing."
+    CANCELLED = "Its owner has asked for it with `cancel`"
+    OPERATOR = "somebody has asked with `kill`"
+    REQUEUED = "with `requeue`"
+    TIME_LIMIT = "It has reached its time limit"
+    WARNED = "it ends at the warning signal before that limit"
+    IDLE_LIMIT = "It has reached its idle limit"
+    BATCH_HAS_FAILED = "More instances of its batch have failed than `max_failures` allows"
+    FIRST_TEN_HAVE_FAILED = "the first ten of a group all have"
+    GANGS_FATE = "A rank of its gang has ended without success."
+    HELPERS_FATE = "One of its sidecars has ended"
+    PARENT_HAS_ENDED = "its parent has"
+    DRAIN = "Its host is drained"
+    NOT_READY_YET = "A drain stops an instance that is not ready yet at once"
+    VOLUME_MOVES = "Its volume is moved."
+    HOST_IS_STOPPED = "Its host is stopped or rebooted in order."
+    GPU_HAS_GONE = "Its GPU has gone at least a minute ago."
+    HOST_LEAVES = "is ephemeral and leaves"
+    LAUNCH_HAS_FAILED = "The provider has reported its host's launch as failed"
+    HOST_STAYED_AWAY = "A pool switches off a host that has been away for its `boot_timeout`."
+    HOST_WAS_REMOVED = "Any other ephemeral host is removed when it has been unreachable for a minute."
+    CHECKPOINT_WAIT_IS_OVER = "its host was away for its whole `checkpoint_wait`"
+    UNHEALTHY = "has failed its health check"
+    UPDATE = "an update stops a ready instance only when the replacement has been ready for `healthy_after`"
+    STOP_FIRST = "Unless the order is `stop-first`"
+    FAILED_UPDATE = "Its service is updated, rolled back"
+    ADDRESS_HAS_MOVED = "an address that it was given has moved"
+    SCALED_DOWN = "or scaled down"
+    REPLACED = "Its host was unreachable, and a replacement was launched"
+    INSTANCE_HAS_RETURNED = "the replacement of a service's instance, and that instance has returned"
+    DISTANCE_IS_TAKEN = "another instance has started too near"
+    FOR_GUARANTEE = "It is preempted for a guarantee"
+    FOR_PRIORITY = "for a higher priority"
+    FOR_FAIR_SHARE = "for a fair share"
+    FOR_REPLACEMENT = "Preemptible work also yields to the replacement of a service's instance"
+    FOR_OWN_JOB = "a service yields to its own user's jobs"
+    FOR_OVERDUE = "and to an overdue job"
+    REVOKED = "it uses revocable resources"
+    SCHEDULER_GAVE_UP = "has been away for its `failover_timeout`"
 
     # Why a preemption may turn out to be of no use.
-    FOUND_OTHER_CAPACITY = "operate/quotas.md", "The waiting job may find other capacity while the victims stop."
-    OUTRANKED = "operate/quotas.md", "A job with a still higher priority that arrives while the victims stop"
-    QUOTA_HAS_CHANGED = "operate/quotas.md", "A quota that is set meanwhile binds the waiting job too."
-    PLAN_HAS_MOVED = "operate/quotas.md", "the planned start may move to other hosts"
-    LAUNCH_IS_REFUSED = "operate/quotas.md", "The leader sees a task only at its launch, and may then refuse the task"
-    AWAITS_ADDRESS = "work/configuration.md", "A task waits 30 s for the services that the variables name"
+    FOUND_OTHER_CAPACITY = "While the victims stopped, the waiting job found other capacity"
+    OUTRANKED = "A job with a still higher priority has arrived while the victims stopped"
+    QUOTA_HAS_CHANGED = "An operator has set a quota while the victims stopped"
+    PLAN_HAS_MOVED = "a planned start moved away from their host"
+    LAUNCH_IS_REFUSED = "The leader has then refused the new task."
+    AWAITS_ADDRESS = "waits for the address of a service that is down"
 
     # Why finished work may run again.
-    END_WAS_NOT_HEARD = "work/batches.md", "A host that is only cut off may still be running the first attempt"
-    END_IS_FORGOTTEN = "operate/recovery.md", "It runs after the release, perhaps for the second time."
-    APPLIED_AGAIN = "work/services.md", "the old service goes on instead"
-    GANG_RUNS_AGAIN = "work/gangs.md", "All ranks run again, whatever the others exited with."
+    END_WAS_NOT_HEARD = "Its host was cut off or lost before it could report the end"
+    END_IS_FORGOTTEN = "its host has forgotten the end, and an operator has released the job"
+    APPLIED_AGAIN = "A service that is applied again while it is being removed goes on."
+    FILES_ARE_LOST = "A host with the files that it has handed on is gone, or was away for five minutes."
+    GANG_RUNS_AGAIN = "Another rank of its gang has not finished."
 
     # Why an instance may fail without a failure of its own.
-    FILES_ARE_LOST = "reference/promises.md", "A host with the files that it has handed on is gone, or was away"
-    CHECKPOINT_IS_LOST = (
-        "work/batches.md",
-        "The instance fails after `checkpoint_wait`, or as soon as its checkpoint is known to be lost",
-    )
+    CHECKPOINT_IS_LOST = "Its checkpoint is known to be lost, or has been away for its whole `checkpoint_wait`."
 
     # Why a finished task's files may go early.
-    DISK_WAS_FULL = "reference/settings.md", "Only a full disk ends this time early."
-    FILES_WERE_DELETED = "reference/retention.md", "Only a job's owner and an operator may delete the job's files."
-
-    def __init__(self, page: str, sentence: str) -> None:
-        self.page = page
-        self.sentence = sentence
+    DISK_WAS_FULL = "The host's disk was full before its `gc_delay` had passed."
+    FILES_WERE_DELETED = "The job's owner or an operator has deleted them."
 
 
 class Breach(msgspec.Struct, frozen=True):

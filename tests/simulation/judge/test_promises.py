@@ -467,9 +467,18 @@ def words(text: str) -> str:
 
 
 @pytest.mark.parametrize("exemption", list(Exemption), ids=lambda exemption: exemption.name)
-def test_an_exemption_is_granted_by_the_users_documents(exemption: Exemption) -> None:
-    assert exemption.sentence in words((ROOT / "docs" / exemption.page).read_text())
-    assert ROOT / "docs" / exemption.page == PAGE or exemption.page.removeprefix("reference/") in PAGE.read_text()
+def test_an_exemption_is_granted_by_the_page(exemption: Exemption) -> None:
+    assert any(exemption.value in item for item in listed_exemptions())
+
+
+def test_the_page_lists_no_exemption_that_the_judge_lacks() -> None:
+    assert [item for item in listed_exemptions() if not any(exemption.value in item for exemption in Exemption)] == []
+
+
+def listed_exemptions() -> list[str]:
+    section = PAGE.read_text().partition("\n## Exemptions")[2].partition("\n## ")[0]
+    without_links = re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", section)
+    return [words(item) for item in re.findall(r"^- .*(?:\n  .*)*", without_links, re.MULTILINE)]
 
 
 def test_the_page_lists_every_promise_with_its_grade() -> None:

@@ -90,7 +90,8 @@ def noun(kind: Any, plural: str = "") -> str:
     if origin is dict and inner[1] is not Any:
         return f"table of {noun(inner[1], 's')}"
     if origin is Literal:
-        return json.dumps(inner[0])
+        values = " or ".join(map(json.dumps, inner))
+        return values if len(inner) == 1 else f"choice{plural} of {values}"
     if origin is Annotated:
         return f"{kind.__metadata__[0].title}{plural}"
     return _NOUNS.get(kind, "table") + plural

@@ -98,6 +98,12 @@ def test_a_wrong_value_is_told_with_its_line(tmp_path: Path, key: Key) -> None:
     assert _refusal(tmp_path / "a.toml", text).startswith(f"{_line_of(key, text)}: ")
 
 
+def test_a_wrong_choice_is_told_with_all_choices(tmp_path: Path) -> None:
+    said = _refusal(tmp_path / "a.toml", 'name = "web"\nshell = "serve"\nscale_down = "lowest"\n')
+
+    assert 'scale_down: needs a choice of "spread" or "highest", not ' in said
+
+
 @pytest.mark.parametrize("key", [key for key in KEYS if len(key.name) > 4], ids=key_id)
 def test_a_misspelt_key_is_told_with_its_line_and_the_right_one(tmp_path: Path, key: Key) -> None:
     typed = key._replace(name=key.name[:2] + key.name[1:])

@@ -19,6 +19,7 @@ from mesos_actor.simulation.judge.record import (
     StatusAnswer,
 )
 from tests.rig.checks import Claim
+from tests.rig.lab.data_platform import Platform
 from tests.rig.lab.diary import Diary, Holding, Usage
 from tests.rig.lab.guests import MapReduce, MesosFramework, Store, UvProject
 from tests.rig.lab.layout import MEMBER_OF_BOTH, REMOTE_MEMBER, TEAMS
@@ -27,6 +28,7 @@ from tests.rig.lab.pool import open_pool, serve_pool
 from tests.rig.lab.routines import ROUTINES, Shop, open_workplace, store_team_secrets
 from tests.rig.lab.shares import Sample, judge_shares
 from tests.rig.lab.sweeps import Sweeps
+from tests.rig.lab.twin_runs import compare_with_home
 from tests.rig.premises import HOST_CPUS, Premises
 from tests.rig.work.routines import Routine, Routines
 
@@ -52,6 +54,7 @@ def _invite_guests(premises: Premises) -> list[Routine]:
         Routine("dee", "word-count", map_reduce.count_words, pause_s=60),
         Routine("hal", "pymesos", framework.run_tasks, pause_s=60),
         Routine("ada", "uv", project.run_batch, pause_s=30),
+        Routine("ben", "twins", compare_with_home, pause_s=90),
     ]
 
 
@@ -72,7 +75,8 @@ class Day:
         open_workplace(premises.members["cy"])
         store_team_secrets(premises.members[MEMBER_OF_BOTH])
         self._store = Store(premises.members["ivy"])
-        guests = _invite_guests(premises)
+        self._platform = Platform(premises.members["ivy"])
+        guests = [*_invite_guests(premises), Routine("ivy", "platform", self._platform.run_day, pause_s=120)]
         orders = Routine("finn", "orders", self._shop.place_order, pause_s=5, is_request=True)
         sweeps = Routine(REMOTE_MEMBER, "sweep", self._sweeps.run_sweep, pause_s=45)
         scans = Routine(REMOTE_MEMBER, "scan", self._sweeps.run_scan, pause_s=60)
@@ -110,6 +114,7 @@ class Day:
         diary = Diary(self._usages, self._routines.outcomes, premises.marks)
         (premises.shared / "results/diary.json").write_bytes(msgspec.json.encode(diary))
 
+        self._platform.close()
         yield from self._store.finish()
         yield from self._sweeps.finish()
         yield from check_past(premises)

@@ -65,7 +65,7 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """After this time, past use counts half in the order of roles and users. 0: only present holdings count, as in
     Mesos (Slurm: PriorityDecayHalfLife, 7 days)."""
     overdue_after_ms: int = 24 * 3600 * 1000
-    """A job that has been first among its user's waiting jobs for this long goes first, whatever the user's share."""
+    """A user's next job goes first once it has waited for this long, whatever the user's share."""
     max_agents: int = 100_000
     """At this many agents, new agents are refused. An unreachable agent does not count, and may always return."""
     max_frameworks: int = 10_000

@@ -272,7 +272,7 @@ def kill(
         ),
     ] = False,
     grace: Annotated[
-        float | None, seconds_option("The time from SIGTERM to SIGKILL. Default: the task's kill_grace.", 0)
+        float | None, seconds_option("The time from the stop signal to SIGKILL. Default: its kill_grace.", 0)
     ] = None,
     cluster: Connection = CLUSTER,
 ) -> None:

@@ -290,8 +290,8 @@ def test_only_the_master_is_obeyed(bench: Bench, principal: str) -> None:
 
 
 def test_running_tasks_match_the_report_to_a_new_master(bench: Bench) -> None:
-    """Cut off, it has asked another master; then a request of the one that it left arrives. (Found by a storm of
-    faults: the new master answered the framework's question with GONE, and the task ran.)"""
+    """Cut off, it has asked another master; then a request of the one that it left arrives. If that task ran, the
+    new master would answer the framework's question with GONE."""
     start(bench, command("known"))
     report = only(RegisterAgent, bench.fire("ping"))
     assert [r.task_id for r in report.tasks] == ["known"]

@@ -366,9 +366,7 @@ def batch_from_options(
         str, Option(metavar="TIME", help="How long to wait for a host that is away with the checkpoint (24h).")
     ] = "",
     exclusive: Annotated[bool, Option("--exclusive", help="Give each task a whole host.")] = False,
-    kill_grace: Annotated[
-        str, Option(metavar="TIME", help="The time from SIGTERM to SIGKILL when a task is killed.")
-    ] = "30s",
+    kill_grace: Annotated[str, Option(metavar="TIME", help="The time from a task's stop signal to SIGKILL.")] = "30s",
     stop_signal: Annotated[
         str, Option(metavar="SIGNAL", help="The signal that stops a task, in place of SIGTERM.")
     ] = "",

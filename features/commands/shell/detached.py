@@ -109,7 +109,7 @@ class DetachedCommands:
         return self._call(ask)
 
     def kill(self, task_id: str) -> Future[None]:
-        """End a task: SIGTERM, then SIGKILL after its grace period.
+        """End a task: its stop signal, then SIGKILL after its grace period.
 
         Example:
             detached.kill(task_id).result()

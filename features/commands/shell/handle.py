@@ -75,7 +75,7 @@ class CommandHandle:
             handle.kill(grace_s=0)
 
         Args:
-            grace_s: The seconds from SIGTERM to SIGKILL. None: the command's `kill_grace`.
+            grace_s: The seconds from the stop signal to SIGKILL. None: the command's `kill_grace`.
 
         Raises:
             InvalidInput: `grace_s` is negative or not a number.

@@ -448,7 +448,7 @@ def test_agents_are_called_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_a_registration_for_another_term_is_not_accepted() -> None:
     """Late on its way: since then the agent took part in a term of somebody else, and got a task. Its framework must
-    not be told that the task is gone. (Found by the simulation, seed 8337: it was launched again, and ran twice.)"""
+    not be told that the task is gone."""
     world = World()
     agent_id, framework = world.agent("a"), world.framework("f")
     where = world.master.cluster.agents[agent_id].info.address

@@ -657,7 +657,7 @@ def test_a_framework_that_comes_back_hears_at_once_what_it_has_not_acknowledged(
 
 
 def test_an_end_that_is_told_once_waits_for_the_framework() -> None:
-    """(Found by simulation.) It was told STAGING of a task that its agent had refused, and nothing more."""
+    """It was told STAGING of a task that its agent had refused, and nothing more."""
     world = World()
     framework, agent_id = world.run()
     world.lose_link("peer:f")
@@ -671,7 +671,7 @@ def test_an_end_that_is_told_once_waits_for_the_framework() -> None:
 
 
 def test_an_update_that_overtook_another_waits_for_it() -> None:
-    """(Found by simulation.) The framework heard FINISHED, then asked, and was told RUNNING."""
+    """The framework heard FINISHED, then asked, and was told RUNNING."""
     world = World()
     framework, agent_id = world.run()
 

@@ -1,4 +1,4 @@
-"""Who gets capacity: one scene for each rule that the scheduler core or the judge once had wrong."""
+"""Who gets capacity: one scene for each rule of the scheduler core or the judge that is easy to get wrong."""
 
 from __future__ import annotations
 

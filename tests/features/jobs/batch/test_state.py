@@ -227,7 +227,6 @@ def test_a_scheduler_that_comes_back_asks_about_what_it_had_launched() -> None:
 
 
 def test_a_scheduler_that_comes_back_between_two_groups_launches_the_second_once() -> None:
-    """Found by a storm of faults: each of its instances was launched twice, by attempts of their own."""
     groups = {"name": "a"}, {"name": "b", "instances": 2, "after": ["a"]}
     batch = state(*groups)
     (task,) = batch.place(offer())

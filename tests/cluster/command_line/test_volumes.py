@@ -18,7 +18,8 @@ ROOT = Path(__file__).resolve().parents[3]
 
 def test_data_outlives_tasks_frameworks_and_the_agent_until_it_is_destroyed(cluster: Cluster) -> None:
     names: dict[str, Any] = {}
-    (documented,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/work/volumes.md").read_text(), re.DOTALL)
+    section = (ROOT / "docs/reference/scheduling.md").read_text().partition("## Volumes in your own scheduler")[2]
+    (documented,) = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
     exec(documented, names)  # noqa: S102 - our own page
     mesos_actor.run(names["Diary"](), masters=cluster.masters, key_dir=str(cluster.key_dir))
     assert cluster.agent.popen is not None

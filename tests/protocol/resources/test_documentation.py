@@ -1,4 +1,4 @@
-"""What docs/work/resources.md and docs/work/placement.md say is what happens."""
+"""What docs/reference/scheduling.md and docs/work/placement.md say is what happens."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 from mesos_actor import Attributes, Resources
 from mesos_actor.actors.constraints import parse_constraint
 
-WORK = Path(__file__).resolve().parents[3] / "docs/work"
-PAGE = (WORK / "resources.md").read_text() + (WORK / "placement.md").read_text()
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+PAGE = (DOCS / "reference/scheduling.md").read_text() + (DOCS / "work/placement.md").read_text()
 
 
 def section(title: str) -> str:
@@ -43,7 +43,7 @@ def test_the_constraints_can_be_read() -> None:
 def test_the_example_prints_what_its_comments_say(capsys: pytest.CaptureFixture[str]) -> None:
     example = section("Arithmetic in a scheduler").split("```python")[1].split("```")[0]
 
-    exec(compile(example, "docs/work/resources.md", "exec"), {})  # noqa: S102
+    exec(compile(example, "docs/reference/scheduling.md", "exec"), {})  # noqa: S102
 
     comments = re.findall(r"#\s(.*)$", example, re.MULTILINE)
     printed = capsys.readouterr().out.splitlines()

@@ -46,7 +46,7 @@ def test_the_settings_for_production_are_valid(tmp_path: Path) -> None:
     assert len(load_config({"as": "master"}, {}, tmp_path / "file.toml").masters) == 3
 
 
-@pytest.mark.parametrize("page", ["start/install", "operate/production", "operate/maintenance"])
+@pytest.mark.parametrize("page", ["start/install", "operate/production", "operate/upgrading"])
 def test_every_shell_block_is_valid_and_names_its_hosts(page: str) -> None:
     blocks = re.findall(r"^```sh\n(.*?)^```", (DOCS / f"{page}.md").read_text(), re.MULTILINE | re.DOTALL)
 

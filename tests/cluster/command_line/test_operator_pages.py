@@ -26,9 +26,11 @@ OPERATE = (
     "production",
     "recovery",
     "troubleshooting",
+    "upgrading",
     "maintenance",
 )
-PAGES = (DOCS / "work/page.md", *(DOCS / f"operate/{name}.md" for name in OPERATE))
+RULES = (DOCS / "reference/access.md", DOCS / "reference/hosts.md", DOCS / "reference/problems.md")
+PAGES = (DOCS / "work/page.md", *RULES, *(DOCS / f"operate/{name}.md" for name in OPERATE))
 """The commands of maintenance.md stop an agent, so they come last. test_teams.py follows teams.md."""
 NAMES = ("run", "exec", "kill", "cancel", "gone", "init", "start", "why")
 """Commands that the pages only name, without the arguments that they need."""
@@ -38,6 +40,9 @@ ELSEWHERE = (
     "keys retire",
     "page --link",  # test_sign_in.py
     "join TOKEN",  # test_invitations.py
+    "volume move",  # needs a volume
+    "drain h7 --deadline 10m --mark-gone",  # would remove a host that later commands need: test_drain.py
+    "gone h7",
 )
 """The beginnings of commands of which only the options are checked here."""
 LAST = (

@@ -1,4 +1,4 @@
-"""The questions of docs/work/terminal.md get their answers from a real cluster, in a narrow and in a wide terminal."""
+"""The questions of docs/work/watching.md get their answers from a real cluster, in a narrow and in a wide terminal."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def questions_of(page: str) -> dict[str, list[str]]:
 
 
 def test_the_terminal_has_the_questions_of_the_web_page() -> None:
-    questions = questions_of("terminal.md")
+    questions = questions_of("watching.md")
 
     assert list(questions) == list(ANSWERS)
     assert list(questions)[:11] == list(questions_of("page.md"))
@@ -89,7 +89,7 @@ def test_each_question_is_answered_within_the_terminal(
     words["03:15"] = time.strftime("%FT%T", time.localtime(time.time() + 3_600))
     for columns in (80, 160):
         monkeypatch.setenv("COLUMNS", str(columns))
-        for question, commands in questions_of("terminal.md").items():
+        for question, commands in questions_of("watching.md").items():
             words["HOST"] = "h2" if "broken" in question else "h1"
             text = "".join(printed(*(words.get(word, word) for word in command.split())) for command in commands)
             assert max(map(len, text.splitlines())) <= columns, text

@@ -15,7 +15,7 @@ SOURCES = "".join(path.read_text() for folder in FOLDERS for path in folder.glob
 
 
 def test_the_steps_of_the_guide_are_the_code_of_the_examples() -> None:
-    steps, _ = (ROOT / "docs/python/schedulers.md").read_text().split("## Queued tasks")
+    steps = (ROOT / "docs/python/schedulers.md").read_text()
     _hello, *blocks = re.findall(r"```(?:python|toml)\n(.*?)```", steps, re.DOTALL)
     pieces = [piece for block in blocks for piece in block.split("\n\n\n")]
 

@@ -34,7 +34,7 @@ def test_a_correct_program_raises_no_alarm(exhibit: Exhibit, examples: int) -> N
 
 
 def test_the_guide_names_every_mistake() -> None:
-    guide = (ROOT / "docs/python/simulator.md").read_text()
+    guide = (ROOT / "docs/python/fault-search.md").read_text()
     names = [mistake.__name__ for exhibit in EXHIBITS for mistake in exhibit.mistakes]
 
     assert [name for name in names if f"`{name}`" not in guide] == []

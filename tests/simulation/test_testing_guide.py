@@ -1,4 +1,4 @@
-"""The guide's own examples run: docs/python/simulator.md."""
+"""The examples of the simulator's two guides run, and so do those of its part of docs/reference/python.md."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from tests.repetitions import thorough
 pytest_plugins = ["pytester"]
 
 ROOT = Path(__file__).resolve().parents[2]
-GUIDE = (ROOT / "docs/python/simulator.md").read_text()
+_, RULES = (ROOT / "docs/reference/python.md").read_text().split("\n## The simulator\n")
+GUIDE = (ROOT / "docs/python/simulator.md").read_text() + (ROOT / "docs/python/fault-search.md").read_text() + RULES
 INVARIANTS_PAGE = (ROOT / "docs/reference/invariants.md").read_text()
 PIECES = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 SERVERS = (ROOT / "examples/mistakes/servers.py").read_text()

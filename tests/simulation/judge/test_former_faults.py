@@ -40,7 +40,7 @@ def test_the_story_in_the_documents_is_a_true_one(monkeypatch: pytest.MonkeyPatc
 
     story = tell_story(sim, sim.breaches()[0], faults=())
 
-    page = (ROOT / "docs/python/simulator.md").read_text()
+    page = (ROOT / "docs/internals/simulation.md").read_text()
     assert story in page
     with pytest.raises(BrokenPromise):
         sim.check()

@@ -32,7 +32,7 @@ NOT_COMMANDS = {
     # The words belong to another program's command line.
     ("benchmarks/peers/against_peers.py", "xargs"),
     ("docs/python/integrations/snakemake.md", "--jobs"),
-    ("docs/start/from-mesos.md", "task"),
+    ("docs/reference/migration.md", "task"),
     ("examples/etcd/try.sh", "etcd"),
     ("scripts/release/deb", "-delete"),
 }

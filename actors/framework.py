@@ -195,7 +195,7 @@ class Framework(Callbacks):
     priority: int = 0
     """From -1000 to 1000. Its declared demand preempts its team's tasks of lower priority (docs/operate/quotas.md)."""
     preemptible: bool = False
-    """True: its tasks yield to those below their fair share, and may use idle guarantees (docs/work/elastic.md)."""
+    """True: its tasks yield to those below their fair share, and may use idle guarantees (docs/work/queue.md)."""
     takes_revocable: bool = False
     """True: offers include revocable resources. Ask for them with `Resources.as_revocable` (docs/operate/quotas.md)."""
     failover_timeout_s: float = 0.0
@@ -347,7 +347,7 @@ class Framework(Callbacks):
             offers: The offers, or their ids.
             tasks: The tasks to launch. Their resources must be a part of the offers'.
             operations: Carried out after `tasks` and in order, so that a `Launch` can use the `result` of a `reserve`
-                or `create_volume` before it (docs/work/volumes.md).
+                or `create_volume` before it (docs/reference/scheduling.md).
             refuse_s: Seconds for which the unused resources are not offered again, unless `revive` is called.
             operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
 

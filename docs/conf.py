@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -15,35 +16,6 @@ PAGES = [
     "docs/**.md",
     "examples/*/README.md",
 ]
-SECTIONS = {
-    "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
-    "Run commands and batches": (
-        "docs/work",
-        "commands workdir packages batches sweeps training gangs mpi cron elastic",
-    ),
-    "Run services": ("docs/work", "services configuration discovery autoscaling volumes stores deploying"),
-    "Choose resources and hosts": ("docs/work", "resources memory gpus placement containers queue"),
-    "Watch and debug jobs": ("docs/work", "terminal page report curves ssh notify resident"),
-    "Use Slurm's commands": ("docs/work", "slurm slurm-steps"),
-    "Python": ("docs/python", "calls commands actors schedulers simulator *"),
-    "Integrations": ("docs/python/integrations", "*"),
-    "Examples": ("examples", "*/README"),
-    "Set up a cluster": ("docs/operate", "lab production configuration isolation networks keys teams quotas"),
-    "Operate a cluster": ("docs/operate", "monitoring health troubleshooting maintenance removing-hosts recovery"),
-    "Add and plan capacity": ("docs/operate", "pools providers ephemeral what-if"),
-    "Reference": ("docs", "reference/job-files reference/python-api reference/cli reference/settings * reference/*"),
-    "Internals": (
-        "docs/internals",
-        "architecture state registry scheduler tasks jobs workers values hosts connections flow command-line",
-    ),
-    "Contribute": (
-        ".",
-        "CONTRIBUTING docs/internals/recipes docs/internals/testing docs/internals/formats docs/internals/releasing "
-        "scripts/README tests/rig/README",
-    ),
-    "Project": (".", "CHANGELOG benchmarks/README SECURITY"),
-}
-"""The navigation: each section's folder, and patterns for its pages in their order."""
 
 sys.path.append(str(ROOT / "docs"))
 
@@ -67,12 +39,18 @@ html_show_copyright = False
 html_copy_source = False
 
 
+def sections() -> dict[str, list[str]]:
+    """Return the navigation, which is the README's table of pages: each subject with its files."""
+    table = (ROOT / "README.md").read_text().partition("\n## Documentation\n")[2]
+    rows = re.findall(r"^\| (.+?) \| (\[.*) \|$", table, re.MULTILINE)
+    return {caption: re.findall(r"\]\((\S+\.md)\)", links) for caption, links in rows}
+
+
 def _add_navigation(_app: Any, page: str, source: list[str]) -> None:
     if page != root_doc:
         return
-    for caption, (folder, patterns) in SECTIONS.items():
-        found = (path for pattern in patterns.split() for path in sorted((ROOT / folder).glob(f"{pattern}.md")))
-        names = "\n".join(str(path.relative_to(ROOT)) for path in dict.fromkeys(found))
+    for caption, pages in sections().items():
+        names = "\n".join(pages)
         source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{names}\n```\n"
 
 

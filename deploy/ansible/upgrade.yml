@@ -1,5 +1,5 @@
 # Installs a new release on one host at a time, and stops at the first host that does not come back. Running tasks keep
-# running. The way back stays open until you run `mesos-actor finish-upgrade`; see docs/operate/maintenance.md#upgrading.
+# running. The way back stays open until you run `mesos-actor finish-upgrade`; see docs/operate/upgrading.md.
 - name: Upgrade the masters
   hosts: mesos_actor_masters
   serial: 1

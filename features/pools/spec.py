@@ -40,7 +40,7 @@ class CommandTable(ProviderTable, frozen=True):
 
 
 class SlurmTable(ProviderTable, frozen=True):
-    """The settings of the Slurm provider in a pool's file. docs/operate/providers.md describes the keys."""
+    """The settings of the Slurm provider in a pool's file. docs/reference/hosts.md describes the keys."""
 
     RESERVED: ClassVar[str] = "array clusters job-name nodes ntasks requeue test-only time time-min uid wait wrap"
     """The options of sbatch by which a host would no longer be one job that the pool finds, with its lifetime."""
@@ -68,7 +68,7 @@ class SlurmTable(ProviderTable, frozen=True):
 
 
 class Ec2Table(ProviderTable, frozen=True):
-    """The settings of the EC2 provider in a pool's file: a launch template, and where it is. docs/operate/providers.md
+    """The settings of the EC2 provider in a pool's file: a launch template, and where it is. docs/reference/hosts.md
     describes the keys.
     """
 
@@ -95,7 +95,7 @@ class Ec2Table(ProviderTable, frozen=True):
 
 
 class PoolFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The parsed file that defines a pool of rented hosts. docs/operate/pools.md describes the keys."""
+    """The parsed file that defines a pool of rented hosts. docs/reference/hosts.md describes the keys."""
 
     name: str
     resources: str
@@ -132,7 +132,7 @@ def read_pool(data: Any) -> Pool:
     try:
         file = convert(data, PoolFile)
     except InvalidInput as error:
-        raise InvalidInput(str(error).replace("reference/job-files.md", "operate/pools.md")) from None
+        raise InvalidInput(str(error).replace("reference/job-files.md", "reference/hosts.md")) from None
 
     provider, table = file.provider()
     table.check(file)

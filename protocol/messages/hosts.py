@@ -174,7 +174,7 @@ or an effect cannot be ruled out.
 
 
 class Pool(Value, frozen=True):
-    """The definition of an autoscaling pool: identical hosts that a provider starts and ends. docs/operate/pools.md
+    """The definition of an autoscaling pool: identical hosts that a provider starts and ends. docs/reference/hosts.md
     describes the settings.
     """
 

@@ -94,7 +94,7 @@ def read_details(value: Mapping[str, object], scalar: int) -> tuple[str | None, 
     try:
         read = msgspec.convert(value, _Resource)
     except msgspec.ValidationError as error:
-        raise InvalidInput(f"{field}: {error}; see docs/work/resources.md for the supported fields") from None
+        raise InvalidInput(f"{field}: {error}; see docs/reference/scheduling.md for the supported fields") from None
     role, static_role, dynamic = _stack(field, read)
     if read.revocable is not None:
         if role not in (None, "*"):

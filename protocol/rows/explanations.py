@@ -167,7 +167,7 @@ class Description(TypedDict):
     last_crashed: NotRequired[TaskRow]
     """Of a service: the newest instance that has failed."""
     curves: NotRequired[dict[str, JsonObject]]
-    """The [curves](../work/curves.md) that `show` draws, by their tasks' ids."""
+    """The [curves](../work/watching.md#memory-and-cpu-over-time) that `show` draws, by their tasks' ids."""
     files: NotRequired[KeptFiles]
     """Until when the files of ended tasks are kept, and which are gone."""
     lost_results: NotRequired[int]

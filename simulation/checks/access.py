@@ -269,7 +269,7 @@ class RequestsAreAuthorizedAndAudited(KnowsTheRules):
         kind = type(proposal.command).__name__
         if who not in TRUSTED and isinstance(proposal.command, SetAccess | SetTeams) and not self.has(who, "all"):
             self.fail(f"{who!r} has changed the access table")
-        # Joining is no request. The invitation has the audit line (docs/operate/teams.md).
+        # Joining is no request. The invitation has the audit line (docs/reference/access.md).
         if is_auditable and master.up and not isinstance(proposal.command, RedeemInvitation):
             stored = master.replica.machine.state.tables[AuditRecord].get(who, AuditRecord(who, ()))
             line = proposal.audit.lines[0] if proposal.audit else None

@@ -211,7 +211,7 @@ class WorkersFollowTheirDriver(OffersInvariant):
         return is_running and not master.offers.count_of(parent.framework_id)
 
     def _awaits_host(self, master: Master, now_us: int) -> bool:
-        """Whether a driver may be on a host for which its workers still wait (docs/work/elastic.md)."""
+        """Whether a driver may be on a host for which its workers still wait (docs/reference/scheduling.md)."""
         window_us = master.cluster.settings.outage_window_ms * 1_000
         agents = master.cluster.inactive_agents.values()
         return any(agent.state == "unreachable" and now_us < agent.since_us + window_us for agent in agents)

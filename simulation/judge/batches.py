@@ -35,8 +35,8 @@ SPARE_LIVES = 2
 ledger cannot tell that from the end of a lifetime.
 """
 REMOVAL_S = 80
-"""The silence after which an ephemeral host may have been removed: it is unreachable after 20 s at the earliest, "and
-is removed a minute later" (docs/operate/ephemeral.md).
+"""The silence after which an ephemeral host may have been removed: it is unreachable after 20 s at the earliest, and
+is removed a minute later.
 """
 QUEUE_S = 2
 """The time after a request to stop starting in which short tasks that are queued at a host may still start."""
@@ -149,8 +149,8 @@ def _is_forgotten_and_released(facts: Facts, earlier: Process, later: Process) -
 
 
 def _had_returned(facts: Facts, earlier: Process, later: Process) -> bool:
-    """Whether the host of a success was there to tell of it when the next attempt was decided on. "A host has
-    returned when its agent has reached the leader again" (docs/operate/recovery.md)."""
+    """Whether the host of a success was there to tell of it when the next attempt was decided on. A host has
+    returned when its agent has reached the leader again."""
     troubles = facts.troubles(earlier.host, earlier.start_s, later.start_s)
     is_only_away = all(trouble.kind is TroubleKind.AWAY and not trouble.is_power_cut for trouble in troubles)
     is_back = all(trouble.end_s + RECONNECT_S < later.start_s for trouble in troubles)
@@ -176,7 +176,7 @@ def _may_have_lost_replacement(facts: Facts, earlier: Process, later: Process, a
 
 
 def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:
-    """Whether the attempt has failed on a lost GPU, which uses no retry, by docs/operate/health.md."""
+    """Whether the attempt has failed on a lost GPU, which uses no retry, by docs/reference/problems.md."""
     losses_s = facts.hosts[attempt.host].gpu_losses_s
     return "gpus" in attempt.amounts and any(attempt.start_s <= time_s <= attempt.end_s for time_s in losses_s)
 

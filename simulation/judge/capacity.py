@@ -28,8 +28,8 @@ QUICK_FAILURE_S = 5
 MAX_PAUSE_S = 60
 """The longest time for which a job avoids a host that has refused it."""
 MAX_DOUBLINGS = 5
-"""The most doublings of a failing host's back-off. A failing host "is tried again after a minute, and then at growing
-intervals of up to 32 minutes" (docs/operate/monitoring.md).
+"""The most doublings of a failing host's back-off. A failing host is tried again after a minute, and then at growing
+intervals of up to 32 minutes (docs/reference/problems.md).
 """
 TAKEN_AWAY = (EndedBy.PREEMPTION, EndedBy.DRAIN)
 """The causes of an end after which an instance no longer owns its capacity."""

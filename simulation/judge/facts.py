@@ -50,7 +50,7 @@ MAX_SHUTDOWN_DELAY_S = 60
 MIN_FAILOVER_S = 600
 """The least time for which the cluster waits for a scheduler that is away."""
 REQUEUE_STATUS = 75
-"""The exit status with which a task asks to run again, by docs/work/batches.md."""
+"""The exit status with which a task asks to run again, by docs/work/training.md."""
 FRESH_S = 30
 """The time after a rented host's start in which a launch counts as having the host's whole lifetime."""
 NOTICE_S = 60

@@ -12,7 +12,7 @@ from mesos_actor.simulation.judge.promises import Breach, Promise
 from mesos_actor.simulation.judge.record import JobTrace, Process, TroubleKind
 
 AWAY_WAIT_S = 300
-"""How long the host of handed-on files may be away before they are made again (docs/work/batches.md)."""
+"""How long the host of handed-on files may be away before they are made again (docs/reference/batches.md)."""
 
 
 def check_handed_files(facts: Facts) -> Iterator[Breach]:

@@ -195,7 +195,7 @@ class TroubleKind(enum.StrEnum):
     LAUNCH = "launch"
     """A launch, or the checks of a task, fail by the host's fault."""
     REST = "rest"
-    """After its third power cut, a host takes no work for a while (docs/operate/health.md)."""
+    """After its third power cut, a host takes no work for a while (docs/reference/problems.md)."""
     PULL = "pull"
     """The host waits for a slow registry."""
     LEADER = "leader"

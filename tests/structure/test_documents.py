@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import runpy
 import tomllib
 from pathlib import Path
 
@@ -52,6 +53,14 @@ def test_every_link_leads_to_a_file_and_a_heading() -> None:
     ]
 
     assert broken == []
+
+
+def test_the_readmes_table_has_each_page_of_the_site_once() -> None:
+    site = runpy.run_path(str(ROOT / "docs/conf.py"))
+    pages = {page for pattern in site["PAGES"] for page in ROOT.glob(pattern.replace("**", "**/*"))}
+
+    listed = [ROOT / page for pages in site["sections"]().values() for page in pages]
+    assert sorted(listed) == sorted(pages - {ROOT / "README.md"})
 
 
 def test_every_page_that_code_or_a_message_names_exists() -> None:

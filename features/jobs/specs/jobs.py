@@ -127,7 +127,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     requeues: int = 0
     """How often an instance runs again, without using a retry, after its time limit or the exit status 75."""
     checkpoint: str | msgspec.UnsetType = msgspec.UNSET
-    """A folder of the sandbox that [each attempt inherits](../work/batches.md#checkpoints) from the one before, on any
+    """A folder of the sandbox that [each attempt inherits](../work/training.md#checkpoints) from the one before, on any
     host. Each rank of a gang gets the files of all ranks."""
     checkpoint_wait: Duration | msgspec.UnsetType = msgspec.UNSET
     """How long an instance waits while the host with its checkpoint is away, before it fails. The default is 24h."""
@@ -560,8 +560,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority: your own tasks, and your team's preemptible
     tasks."""
     preemptible: bool = False
-    """The job's tasks may be [preempted](../work/elastic.md) for users below their fair share, and may use idle
-    guarantees."""
+    """The job's tasks may be [preempted](../work/queue.md#preemptible-jobs) for users below their fair share, and may
+    use idle guarantees."""
     nice: int = 0
     """Among your waiting batches of one role and priority, the lower value starts first. A nice value preempts
     nothing."""
@@ -569,13 +569,14 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """Numbers or ids of other batches that must have finished first; `"12:failed"` waits for a failure, `"12:ended"`
     for any end."""
     parent: str = ""
-    """The number or id of a job that [owns](../work/elastic.md#drivers-and-workers) this batch. The batch is cancelled
+    """The number or id of a job that [owns](../work/queue.md#drivers-and-workers) this batch. The batch is cancelled
     when that job ends."""
     service: tuple[dict[str, Any], ...] = ()
-    """[Workers](../work/elastic.md#drivers-and-workers) that start and end with the batch's task, each under
+    """[Workers](../work/queue.md#drivers-and-workers) that start and end with the batch's task, each under
     `[[service]]`."""
     notify: str = ""
-    """Addresses, separated by commas, that are [told](../work/notify.md) when the batch has ended."""
+    """Addresses, separated by commas, that are [told](../work/watching.md#getting-notified) when the batch has
+    ended."""
     hold: bool = False
     """Start nothing until `mesos-actor release`."""
     start_at: int = 0

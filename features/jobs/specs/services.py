@@ -135,7 +135,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority: your own tasks, and your team's preemptible
     tasks."""
     parent: str = ""
-    """The number or id of a job that [owns](../work/elastic.md#drivers-and-workers) this service. The service is
+    """The number or id of a job that [owns](../work/queue.md#drivers-and-workers) this service. The service is
     cancelled when that job ends."""
     backoff: Duration = "1s"
     """The delay before a restart, from the second failure in a row; doubles up to `backoff_max`."""
@@ -148,7 +148,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     labels: dict[str, str] = {}
     """Arbitrary metadata, shown by `service list --json`."""
     notify: str = ""
-    """Addresses, separated by commas, that are [told](../work/notify.md) when the service has ended."""
+    """Addresses, separated by commas, that are [told](../work/watching.md#getting-notified) when the service has
+    ended."""
     kill_grace: Duration = "10s"
     """The time from the stop signal to SIGKILL, which goes to all processes."""
     shutdown_delay: Duration | None = None

@@ -86,7 +86,7 @@ class Condition(Value, frozen=True):
     """A current problem of an agent. (Kubernetes: NodeCondition)"""
 
     kind: Id[str]
-    """One word, listed in docs/operate/monitoring.md, such as `launcher`. An agent has at most one per kind."""
+    """One word, listed in docs/reference/problems.md, such as `launcher`. An agent has at most one per kind."""
     text: Text
     """A description for operators."""
     since_us: int

@@ -35,7 +35,7 @@ Every front end takes the same steps, which together are called **admission**:
    [default time limit](../operate/quotas.md#time-limits) are added. A batch stores the defaults. The runs of a cron
    job, commands and calls get them when they start. Services and actors have 128 MiB and no time limit.
 3. The tag of each image is [pinned](../work/containers.md#tags-and-digests).
-4. The [workdir](../work/workdir.md) and large files are sent to the masters.
+4. The [workdir](../work/code.md) and large files are sent to the masters.
 
 A `Commands` or a `Cluster` is one job with many tasks. Give the job's keys, such as `role`, to the constructor, and
 also a `workdir` and files above 256 KiB. Any other key of the constructor is a default for `start` or `spawn`.

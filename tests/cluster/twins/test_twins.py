@@ -9,7 +9,8 @@ import textwrap
 
 import pytest
 
-from tests.cluster.real_cluster import LIMIT_S
+from tests.cluster.real_cluster import LIMIT_S, ROOT
+from tests.cluster.twins.commands import SITUATIONS
 from tests.cluster.twins.scripts import SCRIPTS, Script
 
 STANDARD = """
@@ -46,6 +47,10 @@ def test_a_script_prints_the_same(shared, tmp_path, name, has_guard):
     at_home = printed(shared, tmp_path / "home", SCRIPTS[name], STANDARD, has_guard=has_guard)
 
     assert printed(shared, tmp_path / "cluster", SCRIPTS[name], has_guard=has_guard) == at_home
+
+
+def test_the_readme_has_the_number_of_twins():
+    assert f"compares {len(SITUATIONS)} commands and {len(SCRIPTS)} scripts" in (ROOT / "README.md").read_text()
 
 
 def test_each_process_has_its_own_unseeded_generator(shared, tmp_path):

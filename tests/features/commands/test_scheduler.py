@@ -1,4 +1,4 @@
-"""The scheduler of `Commands` in the simulator: each failure in docs/python/commands.md, and planted bugs."""
+"""The scheduler of `Commands` in the simulator: each failure in docs/reference/python.md, and planted bugs."""
 
 from __future__ import annotations
 

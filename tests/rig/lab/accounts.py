@@ -17,9 +17,8 @@ from tests.rig.premises import Person
 PAGE_ADDRESS = re.compile(r"(http://\S+/page/)\?token=(\S+)")
 HOST_RESTARTED = re.compile("the host was restarted while it ran|The host was stopped or restarted")
 """An attempt that a power cut has ended is listed as failed, and its reason must name the restart
-(docs/work/batches.md). The second wording is for an attempt that had only just begun, so that the launcher's log has
-nothing of it.
-"""
+(docs/reference/batches.md). The second wording is for an attempt that had only just begun, so that the launcher's log
+has nothing of it."""
 
 
 def _read_indexes(text: str) -> set[int]:

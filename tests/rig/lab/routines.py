@@ -47,7 +47,7 @@ def collect_numbers(member: Person, name: str, file: dict[str, Any]) -> dict[int
     ended = member.wait(batch, f"~/{name}")
     disks = member.premises.loop_disks.values()
     if ended.returncode == RESULTS_LOST and any(disk.is_hanging for disk in disks):
-        # A host that is silent from the start is not waited for, so she repeats the command (docs/work/commands.md).
+        # A host that is silent from the start is not waited for, so she repeats the command (docs/reference/output.md).
         wait_until(lambda: not any(disk.is_hanging for disk in disks), "the disk answers", LONGEST_JOB_S)
         time.sleep(RECOVERY_S)
         ended = member.wait(batch, f"~/{name}")

@@ -28,7 +28,7 @@ import urllib3
 
 NAME = "training"
 TAG = "1"
-REQUIREMENTS = ("torch==2.13.0", "numpy")
+REQUIREMENTS = ("torch==2.16.0", "numpy")
 DIRECTORY = Path(os.environ.get("MESOS_ACTOR_VENVS") or Path(__file__).parents[2] / ".venv").resolve() / "training"
 PACKAGES = DIRECTORY / "packages"
 """What the image has in /opt/packages. With this PYTHONPATH, `PYTHON` runs a training without a container."""

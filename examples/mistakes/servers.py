@@ -1,4 +1,4 @@
-"""A scheduler that keeps a number of servers running. docs/python/simulator.md tests it with a state machine."""
+"""A scheduler that keeps a number of servers running. docs/python/fault-search.md tests it with a state machine."""
 
 from __future__ import annotations
 

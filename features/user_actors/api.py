@@ -266,7 +266,7 @@ def _no_attribute(kind: str, name: str, call: str) -> AttributeError:
 
 
 class SpawnOptions(TaskOptions, total=False):
-    """The options of `spawn` and `spawn_group`: the keys of a `[[task]]`, and these. See docs/python/actors.md.
+    """The options of `spawn` and `spawn_group`: the keys of a `[[task]]`, and these. See docs/reference/python.md.
 
     By default an actor gets 0.1 `cpus` and 128 MiB of `mem`. A worker process takes 48 MiB more.
     """

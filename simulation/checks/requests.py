@@ -106,7 +106,7 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
 
 
 GPU_COUNT_US = 5_500_000
-"""The 5 s of docs/reference/problems.md, on a clock that may run slow."""
+"""The 5 s between two counts of the GPUs, on a clock that may run slow."""
 
 
 class NothingOutlivesItsContainer(ClusterInvariant):

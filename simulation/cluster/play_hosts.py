@@ -111,7 +111,7 @@ class Hosts:
         sim.add_agent(resources, settings=settings, invited=True)
 
     def _watch_ephemeral_hosts(self) -> None:
-        """An ephemeral agent cannot be restarted, and its tasks end with it (docs/operate/pools.md#ephemeral-hosts)."""
+        """An ephemeral agent cannot be restarted, and its tasks end with it (docs/reference/hosts.md)."""
 
         def watch(agent: SimAgent) -> None:
             def switch_off(_kind: str) -> None:

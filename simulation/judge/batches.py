@@ -28,7 +28,7 @@ from mesos_actor.simulation.judge.record import NEVER, EndedBy, JobTrace, Proces
 
 MAX_CUT_OFFS = 10
 """The number of times that hosts may end under a task which had started late, before that counts as one time limit
-(docs/operate/pools.md).
+(docs/reference/hosts.md).
 """
 SPARE_LIVES = 2
 """The extra attempts that are tolerated on rented hosts. A host that its provider takes back is no time limit, and the
@@ -182,7 +182,7 @@ def _has_met_lost_gpu(facts: Facts, attempt: Process) -> bool:
 
 
 def _has_lost_its_status(attempt: Process) -> bool:
-    """Whether the host cannot tell how the attempt has ended, which uses no retry, by docs/operate/recovery.md."""
+    """Whether the host cannot tell how the attempt has ended, which uses no retry, by docs/reference/hosts.md."""
     return attempt.ended_by is EndedBy.ITSELF and attempt.exit_status is None
 
 

@@ -54,7 +54,7 @@ REQUEUE_STATUS = 75
 FRESH_S = 30
 """The time after a rented host's start in which a launch counts as having the host's whole lifetime."""
 NOTICE_S = 60
-"""The time before the end of a rented host's lifetime in which its tasks are stopped, by docs/operate/pools.md. Like
+"""The time before the end of a rented host's lifetime in which its tasks are stopped, by docs/reference/hosts.md. Like
 FRESH_S, it is at most a fifth of that lifetime.
 """
 OF_HOST = (TroubleKind.AWAY, TroubleKind.LOSS, TroubleKind.MESSAGE, TroubleKind.LAUNCH, TroubleKind.PULL)

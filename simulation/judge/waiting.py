@@ -285,7 +285,7 @@ def _yields_to(vacancies: Vacancies, job: JobTrace, request: ResourceRequest) ->
 
 
 def _is_within_guarantee(vacancies: Vacancies, request: ResourceRequest, guarantees: Amounts) -> bool:
-    """By docs/operate/quotas.md, "Priorities and preemption"."""
+    """By docs/reference/access.md#preemption."""
     cost = vacancies.cost_of(request)
     capacity = vacancies.capacity()
     if not any(cost[name] for name in guarantees):

@@ -267,7 +267,7 @@ def batch_from_options(
         Option(
             metavar="FILE",
             help="Save standard output in this file, such as out/%a.txt, where %a is the instance's index; see "
-            "docs/work/commands.md.",
+            "docs/reference/output.md.",
         ),
     ] = "",
     stderr: Annotated[

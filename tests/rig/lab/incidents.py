@@ -244,7 +244,7 @@ INCIDENTS = (
     Fault("move-volume", move_volume, interrupts=("orders",)),
     Fault("reboot-agents", operators.reboot_in_turn, victims.all_agents, interrupts=("orders", "ssh")),
     Fault("kill-agent", processes.kill, victims.named(STEADY_HOST), interrupts=("ssh",)),
-    # The web service only prefers to spread (docs/work/services.md), so the lost host may have all its instances.
+    # The web service only prefers to spread (docs/work/placement.md), so the lost host may have all its instances.
     Fault("lose-host", operators.lose_host, victims.named(VANISHING_HOST), interrupts=("orders",)),
     Fault("poll-in-a-loop", poll_in_a_loop),
 )

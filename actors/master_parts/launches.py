@@ -66,7 +66,7 @@ OPERATION_COST = 50
 _NOTHING = Resources()
 _RESCINDED = {
     "agent-lost": (Reason.AGENT_REMOVED, "Agent removed"),
-    "agent-not-ready": (Reason.CONTAINER_LAUNCH_FAILED, "Agent launches nothing now; see `mesos-actor agents`"),
+    "agent-not-ready": (Reason.CONTAINER_LAUNCH_FAILED, "Agent launches nothing now; see `mesos-actor hosts`"),
     "disconnected": (Reason.AGENT_DISCONNECTED, "Agent disconnected"),
 }
 

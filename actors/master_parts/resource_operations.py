@@ -263,7 +263,7 @@ class ResourceOperations(TermPart):
         agent = self.cluster.agents.get(message.agent_id)
         if agent is None or not agent.connected:
             reason = "unavailable" if self.cluster.any_agent(message.agent_id) else "unknown-agent"
-            text = f"Agent {message.agent_id} is not connected; see `mesos-actor agents`"
+            text = f"Agent {message.agent_id} is not connected; see `mesos-actor hosts`"
             ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=text))
             return
         if self.answer_repeat(ctx, sender, agent, message.operation_id):

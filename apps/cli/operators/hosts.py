@@ -69,7 +69,7 @@ def agents_of(cluster: Connection, host: str) -> list[HostRow]:
 
     found = [row for row in agents_named(cluster.query("agents"), host) if row["state"] != "gone"]
     if not found:
-        fail(f"there is no host or agent {host!r}, or it is gone; see: mesos-actor agents")
+        fail(f"there is no host or agent {host!r}, or it is gone; see: mesos-actor hosts")
     return found
 
 
@@ -245,7 +245,7 @@ def schedule(
     print(f"{', '.join(hosts)}: maintenance from {local_time(period.start_ns // 1_000)}")
     for row in cluster.query("maintenance"):
         if (name := row["hostname"] or row["ip"]) in hosts and not row["agents"]:
-            note(f"mesos-actor: no agent runs on {name} now; see: mesos-actor agents")
+            note(f"mesos-actor: no agent runs on {name} now; see: mesos-actor hosts")
 
 
 @listing

@@ -66,7 +66,7 @@ async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
     if others or not hosts:
         agents = [row for row in await client.query("agents") if row["state"] != "gone"]
         if unknown := [host for host in others if not agents_named(agents, host)]:
-            raise NotFound(f"there is no host {unknown[0]!r}; see: mesos-actor agents, mesos-actor masters")
+            raise NotFound(f"there is no host {unknown[0]!r}; see: mesos-actor hosts, mesos-actor masters")
         wanted = [row for host in others for row in agents_named(agents, host)]
         if not wanted and (away := [row["hostname"] for row in agents if row["state"] == "unreachable"]):
             note(f"not asked, because unreachable: {named(away)}")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -62,3 +64,17 @@ def test_a_check_and_a_reload_see_every_setting() -> None:
     tables = {f"{table}.{name}" for table, names in _TABLES.items() for name in names}
 
     assert set(load_config({}, {}).values("both")) >= {*_READERS, *tables}
+
+
+def test_a_python_that_teams_cannot_run_is_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tmp_path.chmod(0o700)
+    (tmp_path / "python").symlink_to(sys.executable)
+    monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    config = load_config({**AGENT, "masters": "127.0.0.1:1", "port": 0, "work_dir": tmp_path / "work"}, {})
+
+    found = check(config, role_of(config, own_hosts(config.masters)), without=["isolation", "gpus", "health"])
+
+    (warning,) = (one for one in found if one.subject == "python")
+    named = Path(warning.text.partition("other users cannot enter ")[2].partition(";")[0])
+    assert (warning.result, named.stat().st_mode & 0o001) == ("warning", 0)

@@ -110,7 +110,7 @@ def test_a_move_keeps_the_ports_or_says_beforehand_that_it_cannot(is_taken: bool
     scene = StoreScene()
     if is_taken:
         scene.apply("web", ports={"http": 103})
-        assert "port 103 is taken there; choose another host, or add --new-ports" in scene.move(0)
+        assert "port 103 is taken or not offered there; choose another host, or add --new-ports" in scene.move(0)
         assert scene.stopped() == []
 
     assert scene.move(0, keeps_ports=not is_taken) == ""
@@ -129,7 +129,7 @@ def test_a_move_finds_the_ports_of_a_service_whose_name_begins_like_another() ->
     scene.apply("db.logs", ports=["client"], volume=VOLUME)
     request = MoveVolume(OperationId("m"), "shop", "db.logs.data.0", source.agent_id, target.agent_id, keeps_ports=True)
 
-    assert "port 100 is taken there" in ask(scene.sim, request, "cluster").text
+    assert "port 100 is taken or not offered there" in ask(scene.sim, request, "cluster").text
 
 
 def test_a_move_leaves_the_volume_of_a_service_whose_name_begins_alike() -> None:

@@ -192,8 +192,8 @@ class VolumeMoves(TermPart):
             check_capacity(self.cluster, target, volume.role, tasks, needs)
             if lost_ports and request.keeps_ports:
                 raise InvalidInput(
-                    f"the instance's port {lost_ports[0][0]} is taken or not offered there; choose another host, or add "
-                    "--new-ports"
+                    f"the instance's port {lost_ports[0][0]} is taken or not offered there; choose another host, or "
+                    "add --new-ports"
                 )
             self.operations.set_moves(ctx, target, [*target.moves, move], plan)
         except InvalidInput as error:

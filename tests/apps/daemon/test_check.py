@@ -77,4 +77,5 @@ def test_a_python_that_teams_cannot_run_is_a_warning(tmp_path: Path, monkeypatch
 
     (warning,) = (one for one in found if one.subject == "python")
     named = Path(warning.text.partition("other users cannot enter ")[2].partition(";")[0])
-    assert (warning.result, named.stat().st_mode & 0o001) == ("warning", 0)
+    assert warning.result == "warning"
+    assert not named.stat().st_mode & 0o001

@@ -76,6 +76,10 @@ CALLS_A_TICK = 100
 """The most agents that a new leader contacts in one tick. Each call may open a connection, and a handshake costs 2 ms:
 at most a fifth of a core.
 """
+REGISTRATION_TIMER = "registration"
+"""The timer for a registration that has met its agent's removal."""
+REGISTRATION_PAUSE_US = 200_000
+"""The delay of that timer."""
 CALL_ROUNDS = 3
 """The number of rounds in which a new leader contacts its missing agents. After these the agents' own links have timed
 out, and they search for the leader themselves.
@@ -455,6 +459,10 @@ class AgentFailures(TermPart):
         if record.info.ephemeral:
             self.timers.arm(ctx, LOST_EPHEMERAL_TIMER, self.settings.ephemeral_timeout_ms * 1_000)
 
+    def retry_registration_soon(self, ctx: Context, agent_id: AgentId) -> None:
+        """An agent's own retry may come so late that its finished tasks have run again elsewhere."""
+        self.timers.arm(ctx, f"{REGISTRATION_TIMER}:{agent_id}", REGISTRATION_PAUSE_US)
+
     def is_busy(self, agent_id: AgentId) -> bool:
         """Whether the agent has a pending registry operation or is being removed."""
         return self.registry.pending.about(("agent", agent_id)) is not None or self.chunks.is_under_way(
@@ -602,7 +610,9 @@ class AgentFailures(TermPart):
                 self.cluster.inactive_agents[agent_id] = record
                 self.cluster.changes.note(("agent", agent_id))
             return ctx
-        self.chunks.give_up(("join", agent_id))
+        if self.chunks.is_under_way(("join", agent_id)):
+            self.chunks.give_up(("join", agent_id))
+            self.retry_registration_soon(ctx, agent_id)
         concerned: dict[FrameworkId, None] = dict.fromkeys((*entry.executors, *(t.framework_id for t in entry.tasks)))
         concerned |= dict.fromkeys(held.framework_id for held in self.outstanding.on_agent(agent_id))
         concerned |= entry.awaited_by

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mesos_actor.simulation.judge.capacity import LEAVING_S
 from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.simulation.judge.outages import RECOVERY_S
 from mesos_actor.simulation.judge.promises import Breach, Promise
@@ -36,11 +37,15 @@ def check_pulls(facts: Facts) -> Iterator[Breach]:
 
 
 def _may_have_other_cause(facts: Facts, job: JobTrace, wait: ImageWait) -> bool:
-    """Whether there was a request, a trouble other than a pull, or a bad end of another of the job's tasks."""
+    """Whether there was a request, a trouble other than a pull, the end of a rented host, or a bad end of another of
+    the job's tasks.
+    """
     record = facts.record
     if any(request.sent_s <= wait.end_s for request in job.requests):
         return True
     if any(wait.start_s <= version.sent_s <= wait.end_s for version in job.versions):
+        return True
+    if wait.end_s >= facts.hosts[wait.host].ends_s - LEAVING_S:  # by Exemption.HOST_LEAVES
         return True
 
     troubles = (trouble for trouble in record.troubles if trouble.kind is not TroubleKind.PULL)

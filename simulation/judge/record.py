@@ -139,6 +139,7 @@ class ImageWait(msgspec.Struct, frozen=True, kw_only=True):
 
     job_id: str
     task_id: str
+    host: str
     start_s: float
     advanced_s: float
     """When the pull has begun, or last got a byte."""

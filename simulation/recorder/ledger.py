@@ -183,7 +183,8 @@ class Ledger:
 
     def read_image_waits(self) -> list[ImageWait]:
         """Return the waits for pulls up to now."""
-        return [self._image_wait_of(wait) for agent in self._sim.agents for wait in agent.survivors.images.waits]
+        agents = self._sim.agents
+        return [self._image_wait_of(agent, wait) for agent in agents for wait in agent.survivors.images.waits]
 
     def read_checkpoint_sites(self) -> list[CheckpointSite]:
         """Return `Record.checkpoint_sites`."""
@@ -204,12 +205,12 @@ class Ledger:
 
         for agent in self._sim.agents:
             for pull in agent.survivors.images.waits:
-                wait = self._image_wait_of(pull)
+                wait = self._image_wait_of(agent, pull)
                 span = Span(wait.start_s, wait.end_s)
                 capacities.append(_stand_in(wait.job_id, wait.task_id, agent, pull.launch.resources, span))
         return capacities
 
-    def _image_wait_of(self, wait: FakeWait) -> ImageWait:
+    def _image_wait_of(self, agent: SimAgent, wait: FakeWait) -> ImageWait:
         task_id = wait.launch.env.get(environment.TASK_ID, wait.launch.container_id)
         killed_by = EndedBy.NOBODY
         if wait.is_killed:
@@ -219,6 +220,7 @@ class Ledger:
         return ImageWait(
             job_id=wait.launch.framework_id,
             task_id=task_id,
+            host=agent.name,
             start_s=seconds_of(wait.start_us),
             advanced_s=seconds_of(wait.advanced_us),
             end_s=seconds_of(wait.seen_us),

@@ -6,6 +6,8 @@ if [ ! -d data/cluster ]; then
   printenv PGPASSWORD | initdb --username shop --pwfile /dev/stdin --auth scram-sha-256 data/new
   echo "host all all all scram-sha-256" >>data/new/pg_hba.conf
   echo "host replication all all scram-sha-256" >>data/new/pg_hba.conf  # for the backups
+  sync data/new/pg_hba.conf  # a power cut would lose what was appended, or the new name
   mv data/new data/cluster
+  sync data
 fi
 exec postgres -D data/cluster -h '*' -k ''

@@ -6,6 +6,7 @@ import json
 import shutil
 from datetime import date, timedelta
 
+from mesos_actor.protocol.messages.jobs import KIND_LABEL
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.lab.layout import STEADY_HOST
 from tests.rig.premises import LONGEST_JOB_S, Person
@@ -39,8 +40,9 @@ class Platform:
         )
 
     def _job(self, name: str) -> str:
-        """Return the number of the platform's job with this name."""
-        (job,) = (row for row in self._owner.rows("jobs") if row["name"] == name and row["roles"] == [self._role])
+        """Return the number of the platform's service or cron job with this name, which a cron job's runs have too."""
+        lasting = (row for row in self._owner.rows("jobs") if row["labels"].get(KIND_LABEL) in ("service", "cron"))
+        (job,) = (row for row in lasting if row["name"] == name and row["roles"] == [self._role])
         return str(job["number"])
 
     def _ask_api(self, options: str = "") -> str:

@@ -79,7 +79,7 @@ at most a fifth of a core.
 REGISTRATION_TIMER = "registration"
 """The timer for a registration that has met its agent's removal."""
 REGISTRATION_PAUSE_US = 200_000
-"""The delay of that timer."""
+"""The pause before such a registration is validated again."""
 CALL_ROUNDS = 3
 """The number of rounds in which a new leader contacts its missing agents. After these the agents' own links have timed
 out, and they search for the leader themselves.
@@ -460,7 +460,9 @@ class AgentFailures(TermPart):
             self.timers.arm(ctx, LOST_EPHEMERAL_TIMER, self.settings.ephemeral_timeout_ms * 1_000)
 
     def retry_registration_soon(self, ctx: Context, agent_id: AgentId) -> None:
-        """An agent's own retry may come so late that its finished tasks have run again elsewhere."""
+        """Take the agent's open registration up again after a pause. The agent's own retry may come so late that its
+        finished tasks have run again elsewhere.
+        """
         self.timers.arm(ctx, f"{REGISTRATION_TIMER}:{agent_id}", REGISTRATION_PAUSE_US)
 
     def is_busy(self, agent_id: AgentId) -> bool:

@@ -244,6 +244,7 @@ def test_an_agent_that_is_lost_while_it_is_taken_in_begins_anew() -> None:
         world.advance(100)
         assert world.take(AGENT, Registered) == []
         assert not world.master.cluster.agents[agent_id].connected
+        assert not world.master.led.agents._open
 
     world.deliver(AGENT, returning(world, agent_id, framework))
     world.advance(100)

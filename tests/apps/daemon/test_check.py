@@ -75,7 +75,7 @@ def test_a_python_that_teams_cannot_run_is_a_warning(tmp_path: Path, monkeypatch
 
     found = check(config, role_of(config, own_hosts(config.masters)), without=["isolation", "gpus", "health"])
 
-    (warning,) = (one for one in found if one.subject == "python")
+    warning = next(finding for finding in found if finding.subject == "python")
     named = Path(warning.text.partition("other users cannot enter ")[2].partition(";")[0])
     assert warning.result == "warning"
     assert not named.stat().st_mode & 0o001

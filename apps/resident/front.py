@@ -23,9 +23,9 @@ SERVED = {
         *("run", "submit", "wait", "cancel", "kill", "hold", "release", "update", "requeue", "exec"),
         *("status", "jobs", "tasks", "show", "logs", "why", "history", "hosts", "agents", "endpoints"),
     ),
-    "slurm": ("sbatch", "squeue", "sacct", "scancel", "scontrol", "sinfo", "seff", "sprio", "sshare", "sstat"),
+    "slurm": ("sbatch", "srun", "squeue", "sacct", "scancel", "scontrol", "sinfo", "seff", "sprio", "sshare", "sstat"),
 }
-"""Program -> the commands that scripts repeat. None of them starts a program of the user's on this host."""
+"""Program -> the commands that scripts repeat. No worker starts a program of the user's on this host."""
 FORWARDED = (
     *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT),
     *(signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGWINCH),
@@ -34,6 +34,8 @@ FORWARDED = (
 _MAX_STATUS_BYTES = 16
 _COMPLETING = b"_MESOS_ACTOR_COMPLETE"
 """The variable in which the shell asks for completions. It gives the program no words then."""
+_IN_SLURM_JOB = b"MESOS_ACTOR_SLURM_REQUEST"
+"""The variable by which `srun` knows that it is in a job, where the step's tasks are its own children."""
 
 
 def hand_over(program: str) -> None:
@@ -47,7 +49,7 @@ def hand_over(program: str) -> None:
     is_served = words[0] in SERVED[program] if words else program == "mesos-actor" and _COMPLETING in posix.environ
     if not is_served or posix.environ.get(OFF_VARIABLE.encode()):
         return
-    if not address.can_be_reproduced():
+    if (words[:1] == ["srun"] and _IN_SLURM_JOB in posix.environ) or not address.can_be_reproduced():
         return
 
     try:
@@ -102,7 +104,7 @@ def _needs_own_process(words: list[str], own: peers.Process) -> bool:
     if not (words and posix.isatty(0)):
         return False
     has_input = "--interactive" in words or "i" in short_options
-    is_typed = words[0] == "run" or (words[0] == "exec" and has_input) or words in (["sbatch"], ["scontrol"])
+    is_typed = words[0] in ("run", "srun") or (words[0] == "exec" and has_input) or words in (["sbatch"], ["scontrol"])
     return is_typed or not own.is_in_foreground()  # the terminal could not stop a worker that reads in the background
 
 

@@ -93,8 +93,9 @@ def _rehearse_slurm() -> None:
 
 def _load_slurm() -> None:
     from mesos_actor.features.slurm import environment  # noqa: F401
-    from mesos_actor.features.slurm.shell import moments  # noqa: F401
+    from mesos_actor.features.slurm.shell import moments, sessions  # noqa: F401
     from mesos_actor.features.slurm.shell.main import load_command
+    from mesos_actor.features.slurm.shell.steps import components  # noqa: F401
 
     for name in SERVED["slurm"]:
         load_command(name)

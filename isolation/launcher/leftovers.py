@@ -9,9 +9,8 @@ import contextlib
 from collections.abc import Iterable
 
 from mesos_actor.isolation.launcher import process_tree as tree
+from mesos_actor.isolation.launcher.process_names import PMI_SERVER_NAME, RELAY_NAME
 
-RELAY_NAME = "mesos-output"
-"""The name of our processes that copy a task's output."""
 MAX_NAMED = 5
 """The most programs that the warning names."""
 MAX_EXAMINED = 1_000
@@ -27,7 +26,7 @@ def names_of(pids: Iterable[int]) -> list[str]:
             with contextlib.suppress(OSError):  # it has just ended
                 name = tree.read(f"/proc/{pid}/comm").decode(errors="replace")
                 names.add("".join(filter(str.isprintable, name)))
-    return sorted(names - {RELAY_NAME})
+    return sorted(names - {RELAY_NAME, PMI_SERVER_NAME})
 
 
 def describe(names: list[str]) -> str:

@@ -23,7 +23,7 @@ from typing import NamedTuple, NoReturn
 
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.container import Container
-from mesos_actor.isolation.launcher.leftovers import RELAY_NAME
+from mesos_actor.isolation.launcher.process_names import RELAY_NAME
 from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES, Program
 from mesos_actor.isolation.launcher.spawn import close_descriptors
 from mesos_actor.isolation.output_pipes import PIPE_READ_BYTES

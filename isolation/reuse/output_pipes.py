@@ -16,7 +16,7 @@ import socket
 import struct
 from collections.abc import Container
 
-from mesos_actor.isolation.launcher.leftovers import RELAY_NAME
+from mesos_actor.isolation.launcher.process_names import RELAY_NAME
 from mesos_actor.isolation.output_pipes import OutputPipes
 from mesos_actor.runtime.system import syscalls as linux_calls
 

@@ -22,6 +22,7 @@ from typing import NoReturn
 from mesos_actor.features.pmi.shell.endpoints import Endpoints
 from mesos_actor.features.pmi.world import World
 from mesos_actor.isolation.launcher.execute import execute
+from mesos_actor.isolation.launcher.process_names import PMI_SERVER_NAME
 from mesos_actor.protocol import environment
 from mesos_actor.runtime.system.portable_calls import pidfd_open, pidfd_send_signal
 
@@ -86,6 +87,8 @@ def _start_server(env: dict[str, str]) -> dict[str, str]:
     # By a second fork the server is no child of the command, which may wait for all of its children.
     child = os.fork()
     if child == 0:
+        with open("/proc/self/comm", "wb") as name:  # or the task's end would warn of a process that was left behind
+            name.write(PMI_SERVER_NAME.encode())
         if os.fork() == 0:
             os.close(descriptor)
             _serve(endpoints, env, command)

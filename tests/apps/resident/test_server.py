@@ -13,6 +13,7 @@ import pytest
 
 from mesos_actor.apps.resident import address, headroom
 from mesos_actor.apps.resident.front import OFF_VARIABLE
+from mesos_actor.features.slurm.allocation import REQUEST
 from mesos_actor.features.slurm.shell.commands import write_commands
 from tests.apps.resident.user import HELLO, SLURM, User
 from tests.cluster.real_cluster import until
@@ -54,6 +55,17 @@ def test_an_idle_resident_exits(user: User) -> None:
     assert user.run(*SERVED_ONLY, "slurm", *HELLO).stdout == "hello\n"
 
     until(lambda: not user.residents(), "the resident has ended")
+
+
+@pytest.mark.slow
+def test_srun_is_handed_over_only_outside_a_job(user: User) -> None:
+    program = user.directory / "front.py"
+    program.write_text("from mesos_actor.slurm import hand_over; hand_over(); print('not served')")
+    command = (sys.executable, "-P", str(program), "srun", "--version")
+    user.start_resident()
+
+    assert user.run(*command).stdout.startswith("slurm ")
+    assert user.run(*command, env=user.env | {REQUEST: "[]"}).stdout == "not served\n"
 
 
 @pytest.mark.slow

@@ -212,6 +212,23 @@ def test_the_shell_gets_its_completions_from_a_worker(served: Cluster, tmp_path:
     served.ok("cancel", job)
 
 
+def test_srun_has_its_streams_and_its_status(served: Cluster, tmp_path: Path) -> None:
+    ended = bash(served, tmp_path, f"echo typed | {SLURM} srun --mem 200 sh -c 'cat; srun echo step; exit 7'")
+
+    assert ended.stdout == "typed\nstep\n", ended
+    assert ended.returncode == 7
+
+
+def test_a_killed_srun_takes_its_task_along(served: Cluster) -> None:
+    words = ["slurm", "srun", "--mem", "200", "sh", "-c", "echo ready; exec sleep 7654"]
+    front = served.spawn_program("killed-srun", [*SERVED_ONLY, *words], None)
+    until(front.out, "the task runs")
+
+    front.signal(signal.SIGKILL)
+
+    until(lambda: not served.pids_with("sleep 7654"), "the task and the worker have ended")
+
+
 def test_a_sigterm_for_all_processes_lets_run_end_its_task(served: Cluster, tmp_path: Path) -> None:
     script = f"trap 'sleep 0.3; touch {tmp_path}/saved; exit' TERM; echo ready; while :; do sleep 0.05; done"
     run = served.spawn_program("terminated", [*SERVED_ONLY, "mesos-actor", "run", "--", "sh", "-c", script], None)

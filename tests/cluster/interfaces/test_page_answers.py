@@ -79,7 +79,8 @@ class Office:
         solver = {"name": "t", "shell": "sleep 9000", "cpus": 2.5, "mem": 32, "custom_resources": {"licenses": 3}}
         path = cluster.write_file("solver.json", json.dumps({"name": "solver", "task": [solver]}))
         self.numbers["solver"] = cluster.ok("submit", path, *self.key_of("ann")).strip()
-        until(lambda: cluster.json("status")["used"].get("licenses"), "the solver runs")
+        # `status` fails once the dead agents have been away for some seconds.
+        until(lambda: json.loads(cluster.cli("status", "--json").out)["used"].get("licenses"), "the solver runs")
         cluster.ok("reservation", "add", "h1", "cpus:1.5", "--role", "ads")
         cluster.ok("quota", "set", "ads", "--limit", "cpus:4,licenses:3", "--each-user", "cpus:2.5")
 

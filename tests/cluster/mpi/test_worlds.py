@@ -78,10 +78,12 @@ def test_two_nodes_on_one_host_keep_their_shared_memory_apart(two_hosts: Cluster
 
 
 def test_the_ranks_of_a_gang_are_one_world(two_hosts: Cluster) -> None:
-    output = two_hosts.ok("run", "--gang", "--instances", "3", "--", *RANK)
+    ended = two_hosts.cli("run", "--gang", "--instances", "3", "--", *RANK)
 
-    lines = sorted(line.partition("] ")[2] for line in output.splitlines())
+    assert ended.status == 0, ended
+    lines = sorted(line.partition("] ")[2] for line in ended.out.splitlines())
     assert lines == [f"{rank}/3 3 (vector,(0,3,1))" for rank in range(3)]
+    assert "still running" not in ended.err
 
 
 @pytest.mark.thorough

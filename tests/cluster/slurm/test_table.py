@@ -151,6 +151,36 @@ def test_only_the_named_tasks_of_an_ended_array_run_again(env: dict[str, str], t
     assert output.splitlines() == [*states, *seen], errors
 
 
+OVERTAKEN = """
+id=$(submit --array=0-1 --wrap 'until [ $SLURM_ARRAY_TASK_ID = 0 -o -e go ]; do sleep 0.1; done; [ -e mended ]')
+eventually FAILED sacct -nXP -j ${id}_0 -o State
+python3 -c "$LATE_REQUEUE" $id
+ended $id; sacct -nXP -j $id -o State
+"""
+LATE_REQUEUE = """
+import pathlib, sys
+from mesos_actor.features.slurm.listing import parse_ids
+from mesos_actor.features.slurm.shell import cluster
+from mesos_actor.features.slurm.shell.job_changes import change_jobs
+
+async def requeue(client):
+    ids = parse_ids(f"{sys.argv[1]}_0")
+    listed = cluster.entries_of(await cluster.read_jobs(client, ids, runs=True), ids)
+    pathlib.Path("go").touch()
+    await client.wait_for(listed[0].job.framework_id, "over", 60)
+    pathlib.Path("mended").touch()
+    print(await change_jobs(client, "requeue", listed, {}, only_incomplete=False))
+
+cluster.connection().call(requeue)
+"""
+
+
+def test_a_task_is_requeued_although_its_array_ends_in_that_moment(env: dict[str, str], tmp_path: Path) -> None:
+    output, errors = run_case(FUNCTIONS + OVERTAKEN, tmp_path / "case", env | {"LATE_REQUEUE": LATE_REQUEUE})
+
+    assert output.split() == ["[]", "COMPLETED", "FAILED"], errors
+
+
 INHERITED = """
 held=$(submit --hold --wrap true)
 waiting=$(submit -d afterok:$held --wrap true)

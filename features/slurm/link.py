@@ -5,7 +5,9 @@ Both ends follow the same rules:
 
 - Frames are numbered from 1. The sender keeps each until it is acknowledged.
 - A connection begins with an acknowledgement, which all kept frames follow again.
-- The receiver takes only the frame with the next number.
+- The receiver takes only the frame with the next number. It acknowledges the streams' frames in bulk, because each
+  acknowledgement costs a round trip to the agent. It acknowledges any other at once, so that a START is not repeated
+  to a new keeper after CLOSE.
 - CLOSE has no number, so that a process can end a link whose state has died with `srun`. It is the last frame of
   its connection.
 
@@ -23,6 +25,8 @@ _HEADER = struct.Struct("!BQI")
 """A frame's header: the kind, the number, and the length of the data."""
 WINDOW_BYTES = 4 << 20
 """The size of the sliding window. While this much is not acknowledged, a keeper reads no output, so the tasks wait."""
+ACKNOWLEDGE_BYTES = WINDOW_BYTES // 4
+"""How much of the streams a receiver takes before it acknowledges."""
 _FRAME_COST_BYTES = 128
 """What a kept frame takes beside its data. Tiny frames must not evade the window."""
 
@@ -62,6 +66,9 @@ class Kind(IntEnum):
     """The step's nodes are known. `srun` answers with READY once it passes signals on."""
     FAILURE = 14
     """The text of an error, in place of EXIT."""
+
+
+_OF_STREAMS = frozenset((Kind.INPUT, Kind.INPUT_TAKEN, Kind.OUTPUT, Kind.ERROR_OUTPUT))
 
 
 class Frame(NamedTuple):
@@ -116,6 +123,7 @@ class Link:
     def __init__(self) -> None:
         self._sent = 0
         self._received = 0
+        self._taken_bytes = 0
         self._is_closed = False
         self._unacknowledged: deque[Frame] = deque()
         self._unacknowledged_bytes = 0
@@ -159,6 +167,7 @@ class Link:
         """Return the next bytes to write, if there are any."""
         if self._owes_acknowledgement and not self._has_sent_close:
             self._owes_acknowledgement = False
+            self._taken_bytes = 0
             self._outgoing += Frame(Kind.ACKNOWLEDGE, number=self._received).encode()
         while self._unsent and len(self._outgoing) < max_bytes and not self._has_sent_close:
             frame = self._unsent.popleft()
@@ -179,7 +188,9 @@ class Link:
                 frames.append(frame)
             elif frame.number == self._received + 1:
                 self._received += 1
-                self._owes_acknowledgement = True
+                self._taken_bytes += len(frame.data) + _FRAME_COST_BYTES
+                if frame.kind not in _OF_STREAMS or self._taken_bytes >= ACKNOWLEDGE_BYTES:
+                    self._owes_acknowledgement = True
                 frames.append(frame)
         return frames
 

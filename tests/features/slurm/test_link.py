@@ -92,6 +92,37 @@ def test_the_window_opens_when_its_acknowledgement_is_repeated() -> None:
     assert keeper.is_full is False
 
 
+@pytest.mark.parametrize("size_bytes", [1_000, 64 << 10])
+def test_a_stream_keeps_the_window_open_with_few_acknowledgements(size_bytes: int) -> None:
+    keeper = Link()
+    srun = Link()
+    acknowledgements = 0
+    for _ in range(2 * WINDOW_BYTES // size_bytes):
+        keeper.send(Kind.OUTPUT, bytes(size_bytes))
+        srun.feed(keeper.pop_output(WINDOW_BYTES))
+        answer = srun.pop_output(100)
+        acknowledgements += bool(answer)
+        keeper.feed(answer)
+        assert not keeper.is_full
+
+    assert acknowledgements <= 10
+
+
+def test_a_new_keeper_gets_no_start_from_a_link_that_is_closing() -> None:
+    keeper = Link()
+    srun = Link()
+    srun.feed(keeper.pop_output(100))
+    srun.send(Kind.START, b"command")
+    keeper.feed(srun.pop_output(100))
+    keeper.send(Kind.EXIT, b"0")
+    srun.feed(keeper.pop_output(100))
+
+    srun.close()
+    srun.reconnect()
+
+    assert Link().feed(srun.pop_output(100)) == [Frame(Kind.CLOSE)]
+
+
 def test_a_link_can_be_closed_without_its_state() -> None:
     keeper = Link()
     keeper.feed(Frame(Kind.START, number=1).encode())

@@ -7,6 +7,7 @@ import gc
 import os
 import signal
 import sys
+import zlib
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -59,9 +60,13 @@ def pytest_report_header() -> str:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the tests of the shell. `scripts/test --all` runs the fast ones on the newest Python."""
+    """Mark the tests of the shell, of which `scripts/test --all` runs the fast ones on the newest Python. Leave two
+    thirds of the sampled cases, always the same ones, to `--thorough`.
+    """
     if item.nodeid.startswith(SHELL):
         item.add_marker("shell")
+    if item.get_closest_marker("sampled") and zlib.crc32(item.nodeid.encode()) % 3:
+        item.add_marker("thorough")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -93,6 +93,7 @@ def _protected_agent() -> Iterator[None]:
     score.write_text(before)
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("_protected_agent")
 def test_no_reused_container_or_session_inherits_the_protection_from_the_oom_killer(job: Job) -> None:
     # Nor may a task without privileges take the protection back.

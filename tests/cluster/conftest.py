@@ -65,6 +65,13 @@ def shared(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iter
 
 
 @pytest.fixture(scope="session")
+def shared_without_resident(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterator[Cluster]:
+    """Like `shared`, for the folders that override that name."""
+    with _two_racks(tmp_path_factory.mktemp("direct"), cluster_keys) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
 def shared_with_resident(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterator[Cluster]:
     """Like `shared`, but a resident process runs its commands."""
     with _two_racks(tmp_path_factory.mktemp("resident"), cluster_keys) as cluster:

@@ -103,6 +103,7 @@ def test_a_store_of_a_newer_format_is_refused(tmp_path, release, daemon, store):
     assert "install" in said
 
 
+@pytest.mark.thorough
 def test_a_directory_and_a_backup_open_three_releases_later_but_not_the_other_way(tmp_path):
     def held_job():
         machine.cli("release held", user="ann")
@@ -151,7 +152,7 @@ def test_an_old_directory_is_exported_as_it_is_and_migrated_by_the_import(tmp_pa
         assert [task["resources"]["mem"] for task in machine.json("tasks defaults")] == [128]
 
 
-@pytest.mark.parametrize("free_kib", [0, 40, 160])
+@pytest.mark.parametrize("free_kib", [40, *(pytest.param(kib, marks=pytest.mark.thorough) for kib in (0, 160))])
 def test_a_migration_that_meets_a_full_disk_waits_for_space(tmp_path, free_kib):
     with booted(unpack(OLDEST, tmp_path)) as machine:
         machine.shell("mv /srv/work /srv/tmp; mkdir /srv/work; mount -t tmpfs -o size=1g tmpfs /srv/work")
@@ -193,6 +194,7 @@ def rows_of(database):
     return rows
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("directory", [MASTER_DIRECTORY, AGENT_DIRECTORY])
 @pytest.mark.parametrize("release", [OLDEST, Release(0, 5)], ids=str)
 def test_a_migration_that_is_killed_at_any_step_is_repeated(tmp_path, release, directory):

@@ -32,8 +32,15 @@ def test_every_release_has_a_sample():
 @pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.usefixtures("possible_machine")
-@pytest.mark.parametrize("source", ["directories", "backup"])
-@pytest.mark.parametrize("release", sampled_releases(), ids=str)
+@pytest.mark.parametrize(
+    ("release", "source"),
+    [
+        *((release, "directories") for release in sampled_releases()),
+        *(pytest.param(release, "backup", marks=pytest.mark.thorough) for release in sampled_releases()[:-1]),
+        (sampled_releases()[-1], "backup"),
+    ],
+    ids=str,
+)
 def test_sample_opens_whole(release, source, tmp_path):
     is_restored = source == "backup"
 

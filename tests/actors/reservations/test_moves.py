@@ -84,6 +84,7 @@ def test_the_old_copy_is_deleted_only_after_the_start() -> None:
     assert sim.agents[1].running()
 
 
+@pytest.mark.sampled
 @pytest.mark.slow
 @pytest.mark.parametrize("down_s", [1, 100])
 @pytest.mark.parametrize("victim", ["source", "target", "leader", "all"])

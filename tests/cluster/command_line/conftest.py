@@ -7,8 +7,10 @@ import pytest
 from tests.cluster.real_cluster import Cluster
 
 
-@pytest.fixture(params=["direct", "resident"])
+@pytest.fixture(params=["direct", pytest.param("resident", marks=pytest.mark.sampled)])
 def shared(request: pytest.FixtureRequest) -> Cluster:
     """Each path has its own cluster, so a test finds nothing of its other run."""
-    cluster: Cluster = request.getfixturevalue("shared" if request.param == "direct" else "shared_with_resident")
+    # The outer `shared` would inherit this fixture's parameter and scope, and start a cluster for each test.
+    name = "shared_without_resident" if request.param == "direct" else "shared_with_resident"
+    cluster: Cluster = request.getfixturevalue(name)
     return cluster

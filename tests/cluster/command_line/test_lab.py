@@ -142,6 +142,7 @@ def check_a_leaver(lab: Lab) -> None:
     assert 'members = ["bob", "carol", "dave"]' in (lab.head.disk / "teams.toml").read_text()
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_three_people_start_a_fourth_joins_and_the_first_leaves(tmp_path: Path) -> None:
     homes = tmp_path / "homes"

@@ -42,6 +42,7 @@ def start_host(
     cluster.start_agent(name, resources=f"{resources};ports:[{ranges}]", env=env)
 
 
+@pytest.mark.thorough
 def test_the_shop_keeps_its_orders_through_the_loss_of_a_host(bare: Cluster, repository: str) -> None:
     ports = sorted(free_ports(10))
     shop = Path(shutil.copytree(ROOT / "examples/shop", bare.directory / "shop"))

@@ -21,6 +21,7 @@ SITE = "lab"
 """
 
 
+@pytest.mark.thorough
 def test_from_join_to_a_new_installation(tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest) -> None:
     cluster = Cluster(tmp_path / "cluster", Path(shutil.copytree(cluster_keys, tmp_path / "keys")))
     request.addfinalizer(cluster.close)

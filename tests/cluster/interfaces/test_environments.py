@@ -135,6 +135,7 @@ def test_calls_actors_and_commands_have_the_programs_of_a_project(shared: Cluste
     assert done.stdout.splitlines() == ["trained with solver"] * 3, done.stderr
 
 
+@pytest.mark.thorough
 def test_calls_and_actors_get_the_same_code_and_rights(bare: Cluster, tmp_path: Path) -> None:
     bare.start_master()
     bare.start_agent()

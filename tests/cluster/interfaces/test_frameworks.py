@@ -256,6 +256,7 @@ def test_ctrl_c_ends_a_script_with_its_calls(unharmed: Cluster, block: str) -> N
     until(lambda: not unharmed.pids_with("sleep 601"), "the call was ended")
 
 
+@pytest.mark.thorough
 def test_a_script_of_several_files_runs_as_it_is(unharmed: Cluster, tmp_path: Path) -> None:
     """Its own modules travel along, also those that only a call imports; a call has an executor itself."""
     (tmp_path / "shapes.py").write_text(

@@ -127,6 +127,7 @@ def test_a_failed_sweep_is_told_truly_after_the_leader_has_forgotten_it(bare: Cl
     assert "page_read_failed" not in bare.logs()
 
 
+@pytest.mark.thorough
 def test_a_leak_is_drawn_against_the_request_and_a_cron_job_lists_its_runs(bare: Cluster, tmp_path: Path) -> None:
     as_alice = start_with_member(bare)
     own = bare.spawn_cli("page", "--port", "0", *as_alice)

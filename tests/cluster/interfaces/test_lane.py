@@ -179,6 +179,7 @@ def test_a_killed_worker_loses_at_most_one_call(pool: ClusterExecutor, tmp_path:
     assert len(lost_calls(pool, tmp_path / "marks", "worker", number)) <= 1
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("before", "size_bytes"), [(0, 0), (20, 0), (0, 600_000)], ids=["local", "lane", "task"])
 def test_terminate_ends_one_call_even_if_it_ignores_sigterm(
     pool: ClusterExecutor, tmp_path: Path, before: int, size_bytes: int

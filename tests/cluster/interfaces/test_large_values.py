@@ -27,6 +27,7 @@ class Reader(Actor):
 """
 
 
+@pytest.mark.thorough
 def test_one_file_serves_calls_and_actors_until_its_handle_goes(cluster: Cluster, tmp_path: Path) -> None:
     array = pytest.importorskip("numpy").arange(1 << 20)
     script: dict[str, Any] = {"__name__": "__main__"}

@@ -83,6 +83,7 @@ def test_the_counts_equal_those_of_one_process(shared: Cluster, tmp_path: Path) 
     until(lambda: not shared.pids_with("executor_worker"), "the executor has gone with its framework")
 
 
+@pytest.mark.thorough
 def test_the_real_test_of_the_example_passes(bare: Cluster) -> None:
     assert "1 passed" in bare.pytest(str(EXAMPLE), "-k", "real")
 
@@ -99,6 +100,7 @@ def test_the_update_names_a_missing_module_and_packages_bring_it(team: Cluster, 
     assert python(team, team.directory, script, *packages) == "FINISHED solver!\n"
 
 
+@pytest.mark.thorough
 def test_a_member_keeps_the_scheduler_as_a_service_and_updates_it(team: Cluster, url: str, tmp_path: Path) -> None:
     folder = Path(shutil.copytree(EXAMPLE, tmp_path / "mapreduce"))
     (tmp_path / "text").write_text("Go go go")

@@ -82,6 +82,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, tmp_path: 
         page.get_by_text("Open the address that `mesos-actor page` printed").wait_for()
 
 
+@pytest.mark.thorough
 def test_a_rotated_log_is_shown_and_saved_with_its_beginning_its_gap_and_its_end(bare: Cluster) -> None:
     api = pytest.importorskip("playwright.sync_api", reason="the extra `dev` has it")
     chromium = shutil.which("chromium") or pytest.skip("needs chromium, which scripts/test --all installs")

@@ -111,6 +111,7 @@ def test_a_page_from_a_link_goes_on_at_another_master(masters: Masters) -> None:
         assert "session" not in typed(masters, "keys", "list")
 
 
+@pytest.mark.thorough
 def test_a_page_behind_nginx_outlasts_the_leader(masters: Masters) -> None:
     (port,) = free_ports(1)
     url = f"https://localhost:{port}"
@@ -144,6 +145,7 @@ def test_a_page_behind_nginx_outlasts_the_leader(masters: Masters) -> None:
         assert [address for address in asked if not address.startswith(url)] == []
 
 
+@pytest.mark.thorough
 def test_firefox_signs_in_outlasts_the_leader_and_acts(masters: Masters) -> None:
     leader = start(masters)
     with firefox(masters) as tab:

@@ -83,6 +83,7 @@ def test_the_test_prints_the_report_that_is_shown(tmp_path: Path) -> None:
     assert without_numbers(shown) in without_numbers(ended.stdout)
 
 
+@pytest.mark.thorough
 def test_the_test_passes_once_the_mistake_is_mended(tmp_path: Path) -> None:
     mended = PROGRAMS["frames.py"].replace("len(self.tasks)", REACHABLE_TASKS)
 

@@ -216,6 +216,7 @@ def test_exec_and_ssh_tell_the_clusters_failures_from_the_commands(lab: Cluster)
     assert lab.cli("exec", "never-there", "--", "true").status == 125
 
 
+@pytest.mark.thorough
 def test_silent_sessions_hear_of_the_idle_limit_before_and_at_the_end(lab: Cluster) -> None:
     submit(lab, "forgotten", "--idle-limit", "28s")  # its seven seconds of notice include a keep-alive
     ssh = lab.spawn_program("silent", line(lab, "ssh", "forgotten.mesos", "echo in; sleep 1000"), None)

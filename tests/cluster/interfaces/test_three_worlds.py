@@ -14,6 +14,7 @@ def test_simulated_and_on_processes_of_its_own(bare: Cluster) -> None:
     assert "5 passed" in bare.pytest(SUITE)
 
 
+@pytest.mark.thorough
 def test_on_a_cluster_that_runs_already(bare: Cluster) -> None:
     bare.start_master()
     bare.start_agent("h1")

@@ -86,6 +86,7 @@ def _parameters() -> list[object]:
     ]
 
 
+@pytest.mark.sampled
 @pytest.mark.slow
 @pytest.mark.parametrize("key", _parameters())
 def test_one_lost_message_changes_nothing_in_the_end(key: Key) -> None:

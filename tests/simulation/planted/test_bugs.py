@@ -45,6 +45,7 @@ def test_there_are_enough_of_every_area_and_half_are_blind() -> None:
     assert 2 * len(BLIND) >= len(BUGS)
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_the_search_plants_a_bug_and_finds_it() -> None:
     command = [sys.executable, "-m", "tests.simulation.planted.search", "eviction-costs-a-retry"]
@@ -57,6 +58,7 @@ def test_the_search_plants_a_bug_and_finds_it() -> None:
     assert done.stdout.splitlines()[-1].startswith("1 of 1 planted bugs were found")
 
 
+@pytest.mark.sampled
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SCENES)
 def test_an_outage_breaks_a_promise_only_with_its_bug(name: str) -> None:
@@ -67,6 +69,7 @@ def test_an_outage_breaks_a_promise_only_with_its_bug(name: str) -> None:
     assert broken_promise(name) == ""
 
 
+@pytest.mark.sampled
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", OF_INTERFACES, ids=lambda bug: bug.name)
 def test_the_user_of_an_interface_notices_a_bug(bug: Bug) -> None:
@@ -78,6 +81,7 @@ def test_the_user_of_an_interface_notices_a_bug(bug: Bug) -> None:
     assert broken_invariant(witness, seeds=1) == ""
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "bug", [bug for bug in OF_STORES if bug.name != "silent-host-counts"], ids=lambda bug: bug.name
@@ -92,6 +96,7 @@ def test_a_drawn_store_breaks_a_promise_only_with_its_bug(bug: Bug) -> None:
     assert first_breach([breach.seed]) is None
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", OF_CHECKPOINTS, ids=lambda bug: bug.name)
 def test_a_drawn_training_loses_its_checkpoint_with_a_bug(bug: Bug) -> None:
@@ -100,6 +105,7 @@ def test_a_drawn_training_loses_its_checkpoint_with_a_bug(bug: Bug) -> None:
         assert Promise.CHECKPOINTS_ARE_FOUND in planted.submit(broken_promises, range(30)).result()
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", OF_HANDED_FILES, ids=lambda bug: bug.name)
 def test_a_step_of_a_drawn_pipeline_finds_other_files_with_a_bug(bug: Bug) -> None:

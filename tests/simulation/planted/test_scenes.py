@@ -90,6 +90,7 @@ def test_a_bug_that_uses_a_former_name_shows_no_harm(monkeypatch: pytest.MonkeyP
         harm_in(job_scenes.SCENES[bug.name])
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DRAWN_RUNS)
 def test_a_drawn_run_fails_only_with_its_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:

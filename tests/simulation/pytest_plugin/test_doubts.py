@@ -72,6 +72,7 @@ def test_it(plan):
 """
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_machine", [False, True])
 def test_a_replay_that_passes_names_the_hashes(
     is_machine: bool, pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch

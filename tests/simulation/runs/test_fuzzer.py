@@ -236,6 +236,7 @@ def test_the_first_difference_of_two_traces_is_shown() -> None:
     assert "goes on" in first_difference(["a"], ["a", "b"])
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(12, 13), *thorough([range(8)])], ids=str)
 def test_seeds_are_the_same_runs_under_every_hash_seed(seeds: range) -> None:

@@ -162,6 +162,7 @@ def test_reruns_work_side_by_side(bench: Bench, failing: str, then: list[str], o
         assert bench.run(bench.again()) == ["map.1", "sum.0"]
 
 
+@pytest.mark.sampled
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_any_series_of_reruns_finishes_each_instance_once_and_after_its_inputs(bench: Bench, seed: int) -> None:

@@ -58,6 +58,7 @@ SHAPES = {
 }
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("shape", SHAPES)
 @pytest.mark.parametrize("lost_after_s", [15, 28, 200])
 @pytest.mark.parametrize("release_after_s", [0, 60])
@@ -156,6 +157,7 @@ def test_a_cron_time_runs_once_and_a_suspension_stays() -> None:
     assert instruct(sim, suspended)["state"] == "suspended"
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", ["--no-requeue", "-N2", "-N2 --no-requeue", "--array=1-6"])
 @pytest.mark.parametrize("status", [0, 3])
 @pytest.mark.parametrize("away_s", [0, 100, 1_000])

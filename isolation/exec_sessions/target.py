@@ -25,10 +25,14 @@ from mesos_actor.isolation.pipeline.command import (
     environment_of,
     limits_of,
     owner_of,
+    path_of_host,
+    shell_of,
     umask_of,
 )
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
 from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
+from mesos_actor.isolation.pipeline.stubs import STUBS_DIRECTORY, Stubs
+from mesos_actor.isolation.pipeline.submitters_shell import STUBS
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
 from mesos_actor.isolation.reuse.terms import forbid_reuse
 from mesos_actor.protocol import environment
@@ -171,6 +175,12 @@ class Targets:
             raise CommandError(ENDED)
         return ""
 
+    def _stubs_of(self, launch: LaunchContainer) -> dict[str, str]:
+        """Return the variable that names the stubs of a typed command, which its context leaves out."""
+        shell = shell_of(launch)
+        stubs = shell and Stubs(self._work_dir / STUBS_DIRECTORY).provide(launch.principal, shell, path_of_host(launch))
+        return {STUBS: stubs} if stubs else {}
+
     def plan(self, spawn: SpawnExec, target: Target) -> dict[str, Any]:
         """Return the supervisor's plan. May block on the user database. Raises CommandError if the session would be
         less confined than its task, OSError if the task has ended."""
@@ -184,9 +194,11 @@ class Targets:
         names = {use.name for use in command.secret_uses if use.variable}
         names |= {name for name in command.secrets if name.startswith(PREFIX)}
         secrets = SecretFiles(self._work_dir).read(spawn.launch.container_id, names) if names else ()
+        launch = replace(spawn.launch, secrets=secrets)
+        env = context.env or self._stubs_of(launch)
         return {
             "argv": argv_of(command),
-            "env": environment_of(replace(spawn.launch, secrets=secrets), sandbox, context.env, context.defaults),
+            "env": environment_of(launch, sandbox, env, context.defaults),
             "cwd": context.confine.get("cwd") or directory_of(command, sandbox) or sandbox,
             "asked_cwd": spawn.cwd,
             "nested_sandbox": sandbox if spawn.nested_id else "",

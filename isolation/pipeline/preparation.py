@@ -49,7 +49,7 @@ from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, Iso
 from mesos_actor.isolation.pipeline.own_view import AccountFiles, has_own_mounts_on_host, with_own_cgroup
 from mesos_actor.isolation.pipeline.paths import make_sandbox, sandbox_of
 from mesos_actor.isolation.pipeline.records import ExecContexts
-from mesos_actor.isolation.pipeline.stubs import Stubs
+from mesos_actor.isolation.pipeline.stubs import STUBS_DIRECTORY, Stubs
 from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, STUBS, missing_locales, raised_limits
 from mesos_actor.isolation.pipeline.volumes import check_handed, link_volumes, make_group_volumes, prepare_checkpoint
 from mesos_actor.isolation.pipeline.working_directory import (
@@ -164,7 +164,7 @@ class Preparation:
         self._sources = sources
         self._homes = homes
         self._account_files = AccountFiles(work_dir / "accounts")
-        self._stubs = Stubs(work_dir / "stubs")
+        self._stubs = Stubs(work_dir / STUBS_DIRECTORY)
         self._executor_environment = executor_environment
 
     def is_slow(self, launch: LaunchContainer) -> bool:

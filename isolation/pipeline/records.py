@@ -22,6 +22,7 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from mesos_actor.isolation.pipeline.paths import directory_name
+from mesos_actor.isolation.pipeline.submitters_shell import STUBS
 from mesos_actor.protocol.errors import InvalidInput, StorageError
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import ImageFacts
@@ -58,8 +59,9 @@ class ExecContexts:
         self._directory = f"{work_dir}/exec"  # no Path: it would cost each private task more than its file
 
     def write(self, container_id: ContainerId, context: ExecContext) -> None:
-        """Store the context, unless it is empty."""
-        if context == _EMPTY:
+        """Store the context, unless it is empty. Stubs alone count as nothing, because a session finds them again, and
+        the file would add a tenth to the cost of a short typed command."""
+        if context.env.keys() <= {STUBS} and msgspec.structs.replace(context, env={}) == _EMPTY:
             return
 
         path = self._path(container_id)

@@ -21,6 +21,8 @@ import msgspec
 from mesos_actor.isolation.inside import remove_all
 from mesos_actor.protocol.passed_variables import Shell
 
+STUBS_DIRECTORY = "stubs"
+"""The directory of all stubs, in the agent's work directory."""
 MAX_DIRECTORIES = 1_000
 """The most directories of stubs that an agent keeps. Those that no task has started with for the longest time go."""
 _IS_NAME = re.compile(r"(?!\.\.?\Z)[^/\0]{1,100}").fullmatch
@@ -29,9 +31,10 @@ _IS_NAME = re.compile(r"(?!\.\.?\Z)[^/\0]{1,100}").fullmatch
 class Stubs:
     """An agent's directories of stubs, which all tasks of one user and shell share. Thread-safe."""
 
+    _lock = threading.Lock()  # launches and sessions have an instance each
+
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._lock = threading.Lock()
 
     def provide(self, principal: str, shell: Shell, host_path: str) -> str:
         """Return the directory of the shell's stubs; empty if it needs none. `host_path` is where the task would find

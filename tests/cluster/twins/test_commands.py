@@ -66,6 +66,18 @@ def test_a_program_that_the_host_cannot_see_is_not_replaced_by_the_hosts(shared,
     assert "status 127" in said
 
 
+def test_a_session_in_such_a_task_does_not_get_the_hosts_program_either(shared, tmp_path):
+    line = """
+        job=$(PATH=$HOME/bin:$PATH mesos-actor submit --hold --cpus 0.1 -- sleep 600)
+        rm -r ~/bin; mesos-actor release $job >&2
+        until mesos-actor exec $job -- true 2>/dev/null; do sleep 0.1; done
+        mesos-actor exec $job -- sort /dev/null; echo $?; mesos-actor cancel $job >&2"""
+    ended = typed(shared, tmp_path, Situation(line, "mkdir ~/bin; touch ~/bin/sort; chmod +x ~/bin/sort"), "home")
+
+    assert ended.stdout.split() == ["127"]
+    assert f"sort is {tmp_path}/bin/" in ended.stderr
+
+
 def test_credentials_stay_at_home_and_are_named(shared, tmp_path):
     line = """
         export HF_TOKEN=hf_0123456789 DB=postgres://ann:word@db/x MAX_TOKENS=5 DISPLAY=:0

@@ -87,6 +87,16 @@ def test_a_backfill_longer_than_the_history_runs_each_time_once_across_a_restart
     sim.check()
 
 
+def test_a_backfill_of_short_runs_hardly_pauses_between_them() -> None:
+    sim, job = started(0, schedule=NIGHTLY)
+
+    instruct(sim, job, "backfill", **last_days(sim, 10))
+    sim.run(5)
+
+    assert [batch.outcome for batch in batches(sim)] == ["finished"] * 10
+    sim.check()
+
+
 def test_a_cancelled_backfill_ends_its_runs_and_can_be_taken_up_again() -> None:
     sim, job = started(500, schedule=NIGHTLY)
     period = last_days(sim, MAX_QUEUED_RUNS)

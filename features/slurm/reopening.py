@@ -23,8 +23,6 @@ from mesos_actor.protocol.ids import STANDS_FOR_LABEL, FrameworkId
 
 MAX_EARLIER_IDS = 20
 """The most jobs before it that a continuation names: the first, and the newest."""
-JUST_ENDING = "it is just ending; repeat the command"
-"""A scheduler's refusal to reopen tasks after it has decided the job's outcome."""
 
 
 def reopened_records(

@@ -36,12 +36,12 @@ from mesos_actor.features.slurm.dependencies import (
 from mesos_actor.features.slurm.descriptions import changed_records
 from mesos_actor.features.slurm.hosts import natural
 from mesos_actor.features.slurm.listing import QUERY, SlurmJobRow, checked_request, jobs_of
-from mesos_actor.features.slurm.reopening import JUST_ENDING, reopened_records
+from mesos_actor.features.slurm.reopening import reopened_records
 from mesos_actor.features.slurm.request import NEVER, WAITS, Request
 from mesos_actor.features.slurm.verdicts import judge
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.environment import MPI
-from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import FrameworkId, TaskId, id_number
 from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.values import Demand, Launch, Offer, Status, Task
@@ -403,7 +403,7 @@ class SlurmJob(Batch):
         if not changes:
             return
         if self.state.outcome:
-            raise InvalidInput(JUST_ENDING)
+            raise Unavailable("the job is just ending; repeat the command")
         if self.request.max_running and len(self.request.layout) > 1:  # its throttle is made of chains
             raise InvalidInput("it is a throttled array on several nodes; requeue its ended tasks after its end")
 

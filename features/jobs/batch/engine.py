@@ -30,7 +30,7 @@ from mesos_actor.features.jobs.placement import with_unlisted_ports
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.specs.sidecars import launches
 from mesos_actor.protocol import instructions, releases
-from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import FrameworkId, OperationId, Role, TaskId, is_in_group, is_sidecar
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from mesos_actor.protocol.messages.clients import QueryResult
@@ -478,8 +478,9 @@ class Engine(BuiltInFramework):
     def on_instruction(self, instruction: Instruction) -> None:
         try:
             data = self._execute(instructions.decode(instruction.data))
-        except (ValueError, RecursionError, InvalidInput) as error:
-            self.answer(instruction, ok=False, reason="invalid", text=str(error))
+        except (ValueError, RecursionError, InvalidInput, Unavailable) as error:
+            reason = "unavailable" if isinstance(error, Unavailable) else "invalid"
+            self.answer(instruction, ok=False, reason=reason, text=str(error))
             return
 
         self._persist_changes()
@@ -487,7 +488,9 @@ class Engine(BuiltInFramework):
         self._proceed()
 
     def _execute(self, request: instructions.AnyInstruction) -> bytes:
-        """Carry out an instruction, and return the reply. Repeating one changes nothing. Raises InvalidInput."""
+        """Carry out an instruction, and return the reply. Repeating one changes nothing. Raises InvalidInput, or
+        Unavailable if the client should repeat it.
+        """
         match request:
             case instructions.Cancel(task_id, array=""):
                 return self._cancel(find_instance(self.state, TaskId(task_id)))

@@ -11,18 +11,17 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
-from mesos_actor.features.jobs.summary import RESTORE_ADVICE, has_ended, task_id_of
+from mesos_actor.features.job_client.shell import job_requests
+from mesos_actor.features.jobs.summary import RESTORE_ADVICE, task_id_of
 from mesos_actor.features.slurm.known_options.queries import SCONTROL_KEYS
 from mesos_actor.features.slurm.listing import COMPLETING, LIVE, PENDING, RUNNING, JobId, ListingEntry, SlurmJobRow
 from mesos_actor.features.slurm.options import Options, parse_time_limit, read_count, read_nice
 from mesos_actor.features.slurm.request import array_text, runs_of
 from mesos_actor.features.slurm.shell import cluster
 from mesos_actor.protocol import instructions
-from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.client import Client
 
-END_S = 10.0
-"""How long a requeue waits for the end of a job that is too far on to reopen its tasks."""
 _KEYS = {name.lower(): key for name, key in SCONTROL_KEYS.by_name.items()}
 
 
@@ -128,9 +127,14 @@ async def _requeue(
     stopping = [entry for entry in entries if entry.state == COMPLETING]
     ended = [entry for entry in entries if entry.state not in LIVE]
     if job.outcome is None:
-        if not await _reopen(client, job, ended):
-            (job,) = await cluster.read_jobs(client, [JobId(job.number)], runs=True, places=True)
-            await _requeue(client, job, ended, verb, only_incomplete)
+        try:
+            for entry in ended:
+                await job_requests.instruct(client, job.framework_id, instructions.Reopen(entry.array, entry.attempt))
+        except job_requests.JobEnded:  # since it was listed, so the tasks need a continuation after all
+            jobs = await cluster.read_jobs(client, [JobId(job.number)], runs=True, places=True)
+            if not jobs:
+                raise InvalidInput(f"Job has already finished for job {job.number}; submit it anew") from None
+            await _requeue(client, jobs[0], ended, verb, only_incomplete)
     elif any(entry.state == COMPLETING for entry in job.entries):
         stopping = list(entries)
     else:
@@ -142,23 +146,6 @@ async def _requeue(
         raise InvalidInput(
             f"job {_name(job, stopping)} is being stopped, and is not requeued; repeat that after its end"
         )
-
-
-async def _reopen(client: Client, job: SlurmJobRow, ended: Sequence[ListingEntry]) -> bool:
-    """Run ended tasks of a live job again. Returns False if the job has ended since it was listed."""
-    try:
-        for entry in ended:
-            await cluster.instruct(client, job, instructions.Reopen(entry.array, entry.attempt))
-    except InvalidInput as error:
-        from mesos_actor.features.slurm.reopening import JUST_ENDING  # it loads the scheduler
-
-        if not isinstance(error, NotFound) and JUST_ENDING not in str(error):
-            raise
-        row = await client.wait_for(job.framework_id, "over", END_S)
-        if row is None or not has_ended(row):
-            raise
-        return False
-    return True
 
 
 async def _update(client: Client, job: SlurmJobRow, entries: Sequence[ListingEntry], settings: Options) -> None:

@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
 
+SAME_SIGTERM_S = 1.0
+"""Two SIGTERMs within this time are one request."""
 _handled: set[signal.Signals] = set()
 """The signals that a loop of this process handles now."""
 
@@ -42,6 +46,22 @@ def loop_signals(numbers: Iterable[signal.Signals], callback: Callable[[signal.S
         for number in taken:
             loop.remove_signal_handler(number)
             _handled.discard(number)
+
+
+def without_double_sigterms(callback: Callable[[int], object]) -> Callable[[int], None]:
+    """Wrap a callback that takes a second signal as the wish to kill. One request can arrive twice: `timeout` signals
+    its child and its group, and a worker of the resident gets a signal for all processes also through its front."""
+    last_s = -math.inf
+
+    def pass_on(number: int) -> None:
+        nonlocal last_s
+        if number == signal.SIGTERM:
+            if time.monotonic() - last_s < SAME_SIGTERM_S:
+                return
+            last_s = time.monotonic()
+        callback(number)
+
+    return pass_on
 
 
 def ends_by_interrupt() -> bool:

@@ -46,7 +46,7 @@ from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import agent_of, send_signal
 from mesos_actor.runtime.connection import Connection
-from mesos_actor.runtime.loop_signals import loop_signals
+from mesos_actor.runtime.loop_signals import loop_signals, without_double_sigterms
 
 if TYPE_CHECKING:
     from mesos_actor.protocol.rows.tasks import TaskRow
@@ -291,5 +291,5 @@ async def _opened(client: Client, task: TaskRow, is_raw: bool) -> AsyncIterator[
     async with output_filter(client, task["framework_id"], (1, 2), is_raw) as shown:
         session = ExecSession(client, agent_of(task), shown)
         session.notices = Notices(partial(write_output, 2))
-        with loop_signals(SIGNALS, session.signals.put_nowait):
+        with loop_signals(SIGNALS, without_double_sigterms(session.signals.put_nowait)):
             yield session

@@ -10,7 +10,7 @@ import pytest
 
 PROGRAM = """
 import asyncio, os, signal, sys, time
-from mesos_actor.runtime.loop_signals import loop_signals
+from mesos_actor.runtime.loop_signals import loop_signals, without_double_sigterms
 
 number = signal.Signals(int(sys.argv[1]))
 
@@ -54,3 +54,16 @@ def test_a_forked_child_has_signals_of_its_own(number: int) -> None:
 
     assert done.stdout.splitlines() == [f"{-number} []", "True set()", "True"]
     assert done.stderr == ""
+
+
+def test_a_sigterm_that_arrives_twice_is_one_request_unlike_a_second_ctrl_c(monkeypatch: pytest.MonkeyPatch) -> None:
+    told: list[int] = []
+    pass_on = without_double_sigterms(told.append)
+    monkeypatch.setattr("mesos_actor.runtime.loop_signals.SAME_SIGTERM_S", 1e6)
+    for number in (signal.SIGTERM, signal.SIGTERM, signal.SIGINT, signal.SIGINT):
+        pass_on(number)
+
+    monkeypatch.setattr("mesos_actor.runtime.loop_signals.SAME_SIGTERM_S", 0)
+    pass_on(signal.SIGTERM)
+
+    assert told == [signal.SIGTERM, signal.SIGINT, signal.SIGINT, signal.SIGTERM]

@@ -131,7 +131,8 @@ async def _requeue(
             for entry in ended:
                 await job_requests.instruct(client, job.framework_id, instructions.Reopen(entry.array, entry.attempt))
         except job_requests.JobEnded:  # since it was listed, so the tasks need a continuation after all
-            jobs = await cluster.read_jobs(client, [JobId(job.number)], runs=True, places=True)
+            nearest = await cluster.read_jobs(client, [JobId(job.number)], runs=True, places=True)
+            jobs = [found for found in nearest if found.number == job.number]
             if not jobs:
                 raise InvalidInput(f"Job has already finished for job {job.number}; submit it anew") from None
             await _requeue(client, jobs[0], ended, verb, only_incomplete)

@@ -229,6 +229,23 @@ def test_a_killed_srun_takes_its_task_along(served: Cluster) -> None:
     until(lambda: not served.pids_with("sleep 7654"), "the task and the worker have ended")
 
 
+@pytest.mark.parametrize("command", ["srun", "exec"])
+def test_a_sigterm_for_all_processes_reaches_a_command_once(served: Cluster, command: str) -> None:
+    job = served.submit("--cpus", "0.1", "--", "sleep", "600")
+    until(lambda: served.rows("tasks", framework_id=job, state="RUNNING"), "the task runs")
+    words = ["slurm", "srun", "--mem", "200"] if command == "srun" else ["mesos-actor", "exec", job, "--"]
+    script = "trap 'sleep 0.5; echo saved; exit' TERM; echo ready; while :; do sleep 0.05; done"
+    front = served.spawn_program(f"terminated-{command}", [*SERVED_ONLY, *words, "sh", "-c", script], None)
+    until(front.out, "the command runs")
+    (worker,) = (pid for pid in residents_at(served.directory) if Path(f"/proc/{pid}/fd/1").resolve() == front.output)
+
+    os.kill(worker, signal.SIGTERM)
+    front.signal(signal.SIGTERM)
+
+    assert front.ended().out == "ready\nsaved\n"
+    served.ok("cancel", job)
+
+
 def test_a_sigterm_for_all_processes_lets_run_end_its_task(served: Cluster, tmp_path: Path) -> None:
     script = f"trap 'sleep 0.3; touch {tmp_path}/saved; exit' TERM; echo ready; while :; do sleep 0.05; done"
     run = served.spawn_program("terminated", [*SERVED_ONLY, "mesos-actor", "run", "--", "sh", "-c", script], None)

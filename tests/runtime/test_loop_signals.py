@@ -8,9 +8,11 @@ import sys
 
 import pytest
 
+from mesos_actor.runtime.loop_signals import without_double_sigterms
+
 PROGRAM = """
 import asyncio, os, signal, sys, time
-from mesos_actor.runtime.loop_signals import loop_signals, without_double_sigterms
+from mesos_actor.runtime.loop_signals import loop_signals
 
 number = signal.Signals(int(sys.argv[1]))
 

@@ -70,7 +70,7 @@ def test_a_job_inherits_from_the_caller_and_not_from_an_earlier_command(served: 
     script = f"""
         EARLIER=set {SLURM} squeue >/dev/null
         mkdir sub; cd sub; umask 027
-        WORD=hello {SLURM} sbatch --quiet --wait --mem 64 --output out {job} && cat out
+        WORD=hello {SLURM} sbatch --quiet --wait -J heir --mem 64 --output out {job} && cat out
         echo typed | {OURS} run --cpus 0.1 -- cat 2>/dev/null
         for zone in UTC0 AAA-9; do
             TZ=$zone SLURM_TIME_FORMAT=%z {SLURM} squeue -h -t all -o %V | tail -n 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import signal
@@ -44,7 +45,8 @@ def test_an_ephemeral_agent_offers_its_allocation_and_cleans_up_after_sigterm(ba
     assert host["ends_us"] / 1e6 == pytest.approx(9_000_000_000 - 30, abs=10)
 
     for pid in children if signalled == "every process" else ():  # as `scancel` does
-        os.kill(pid, signal.SIGTERM)
+        with contextlib.suppress(ProcessLookupError):  # it has ended with its parent
+            os.kill(pid, signal.SIGTERM)
     agent.signal(signal.SIGTERM)
     ended = agent.ended()
 

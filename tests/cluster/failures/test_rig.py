@@ -37,6 +37,7 @@ def run_rig(output: Path, *options: str, scenario: str = "short") -> subprocess.
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S)
 
 
+@pytest.mark.thorough
 def test_each_fault_of_a_storm_once_breaks_no_promise(tmp_path: Path) -> None:
     ended = run_rig(tmp_path)
 
@@ -44,6 +45,7 @@ def test_each_fault_of_a_storm_once_breaks_no_promise(tmp_path: Path) -> None:
     assert "correct: 0 promises broken" in ended.stdout
 
 
+@pytest.mark.thorough
 @NEEDS_IMAGES
 def test_the_random_user_gets_the_right_results_at_each_front_end(tmp_path: Path) -> None:
     if subprocess.run([*AS_NOBODY, "test", "-r", __file__], check=False).returncode:

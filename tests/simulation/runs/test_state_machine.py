@@ -53,6 +53,7 @@ def begun(framework: Framework | Callable[[], Framework]) -> ClusterMachine:
     return machine
 
 
+@pytest.mark.thorough
 def test_most_examples_meet_a_fault_and_many_an_unreachable_task() -> None:
     counts = Counter[str]()
 

@@ -164,13 +164,24 @@ def excuse_of(vacancies: Vacancies, request: ResourceRequest) -> Exemption | Non
         for instance in instances
         if instance.end_s <= vacancies.time_s or facts.is_written_off(instance, vacancies.time_s)
     ]
-    if file.at_most_one and any(facts.is_absent(host, vacancies.time_s) for host in facts.hosts):
+    if file.at_most_one and _has_lost_host(facts, instances, vacancies.time_s):
         return Exemption.AWAITS_LOST_INSTANCE
     lost = {(process.index, process.host) for process in ended if facts.may_be_given_up(process, process.end_s + 1)}
     losses = Counter(index for index, _ in lost)
     if 0 < file.max_agent_losses <= max(losses.values(), default=0):
         return Exemption.LOST_TOO_OFTEN
     return None
+
+
+def _has_lost_host(facts: Facts, instances: list[Process], time_s: float) -> bool:
+    """Whether a host is absent, or that of an instance is silent again after a short return."""
+    hosts = {instance.host for instance in instances}
+    silences = (
+        trouble for trouble in facts.record.troubles if trouble.kind is TroubleKind.AWAY and not trouble.is_heard
+    )
+    if any(silence.host in hosts and silence.start_s <= time_s < silence.end_s for silence in silences):
+        return True
+    return any(facts.is_absent(host, time_s) for host in facts.hosts)
 
 
 def _backoff_s(facts: Facts, request: ResourceRequest, time_s: float) -> float:

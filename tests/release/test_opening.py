@@ -159,9 +159,12 @@ def test_a_migration_that_meets_a_full_disk_waits_for_space(tmp_path, free_kib):
         machine.shell("rm -r /srv/tmp/work/*/*/reserve; cp -a /srv/tmp/work /srv")
         machine.shell(f"mount -o remount,size=$(($(df --output=used /srv/work | tail -1) + {free_kib}))k /srv/work")
 
-        daemons = [machine.launch(name, "--moved") for name in ("master", *AGENTS)]
+        # With more space an agent gets through, and then rightly removes old sandboxes from its full disk.
+        late = AGENTS if free_kib > 40 else ()
+        daemons = [machine.launch(name, "--moved") for name in ("master", *AGENTS) if name not in late]
         until(lambda: "start_waits_for_disk" in daemons[0].err(), "the master's complaint")
         machine.shell("mount -o remount,size=100g /srv/work")
+        daemons += [machine.launch(name, "--moved") for name in late]
         for daemon in daemons:
             daemon.wait_ready()
 

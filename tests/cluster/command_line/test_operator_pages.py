@@ -56,6 +56,7 @@ LAST = (
 ENDLESS = ("page", "events -f")
 ADAPTED = {
     "init --client": ("init", "--client", "--key-dir", "client"),
+    "start --check": ("start", "--check", "--config", "agent.toml"),
     "trace TASK": ("trace", "t.0"),
     "keys revoke HOST": ("keys", "revoke", "10.0.1.7"),
     "run --health-cmd LINE": ("run", "--health-cmd", "true", "--cpus", "0.1", "--", "true"),

@@ -29,6 +29,8 @@ NOTES = "sandbox-inputs"
 """The folder of the work directory that has a note for each sandbox with inputs, in a folder for each job."""
 CLOCK_OF_FILES = 5
 """CLOCK_REALTIME_COARSE. The precise clock is ahead of the time that a file would get now."""
+CLOCK_OF_TICKS = 6
+"""CLOCK_MONOTONIC_COARSE, which moves together with that one, and is never set back."""
 
 
 class Inputs(NamedTuple):
@@ -107,8 +109,11 @@ class FetchedInputs:
         except OSError:
             return  # an archive may hold paths that are too long; then all is synced
 
-        # The last file, which may be the only one, has the time of the clock's present tick.
-        time.sleep(time.clock_getres(CLOCK_OF_FILES))
+        # The last file, which may be the only one, has the time of the clock's present tick. On a busy host the next
+        # tick can be late.
+        fetched_s = time.monotonic()
+        while time.clock_gettime(CLOCK_OF_TICKS) <= fetched_s:
+            time.sleep(time.clock_getres(CLOCK_OF_TICKS) / 2)
         inputs = Inputs(time.clock_gettime(CLOCK_OF_FILES), time.monotonic(), places, prefixes)
         _write_note(sandbox, inputs)
         with self._lock:

@@ -59,8 +59,8 @@ class ExecContexts:
         self._directory = f"{work_dir}/exec"  # no Path: it would cost each private task more than its file
 
     def write(self, container_id: ContainerId, context: ExecContext) -> None:
-        """Store the context, unless it is empty. Stubs alone count as nothing, because a session finds them again, and
-        the file would add a tenth to the cost of a short typed command."""
+        """Store the context, unless it is empty or only names the directory of stubs (stubs.py). A session derives that
+        directory again, and the file would add a tenth to the cost of a short typed command."""
         if context.env.keys() <= {STUBS} and msgspec.structs.replace(context, env={}) == _EMPTY:
             return
 

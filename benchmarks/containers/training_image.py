@@ -3,6 +3,8 @@
     python -m benchmarks.containers.training_image      builds the image, unless it is there
 
 Needs Debian's docker-registry. The image is built once, in .venv/training; MESOS_ACTOR_VENVS replaces .venv.
+PyPI's PyTorch brings gigabytes of CUDA libraries, which every host would unpack. So let pip's own settings, such as
+PIP_EXTRA_INDEX_URL, name a build for CPUs. If that build needs another Python, name it in TRAINING_PYTHON.
 """
 
 from __future__ import annotations
@@ -17,7 +19,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import sysconfig
 import tempfile
 import time
 from collections.abc import Generator, Sequence
@@ -28,11 +29,11 @@ import urllib3
 
 NAME = "training"
 TAG = "1"
-REQUIREMENTS = ("torch==2.16.0", "numpy")
+REQUIREMENTS = ("torch", "numpy")
 DIRECTORY = Path(os.environ.get("MESOS_ACTOR_VENVS") or Path(__file__).parents[2] / ".venv").resolve() / "training"
 PACKAGES = DIRECTORY / "packages"
 """What the image has in /opt/packages. With this PYTHONPATH, `PYTHON` runs a training without a container."""
-PYTHON = Path(sys.executable).resolve()
+PYTHON = Path(os.environ.get("TRAINING_PYTHON") or sys.executable).resolve()
 OCI = "application/vnd.oci.image."
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 START_LIMIT_S = 60
@@ -76,13 +77,14 @@ def _wait_for_listener(host: str, port: int) -> None:
 def build_image() -> None:
     """Put the image into the registry's storage, unless it is there. Raises CalledProcessError and OSError."""
     stamp = DIRECTORY / "built-from"
-    wanted = f"{sys.version} {REQUIREMENTS}"
+    wanted = f"{PYTHON} {REQUIREMENTS}"
     if stamp.exists() and stamp.read_text() == wanted:
         return
 
     print(f"building the image {NAME} in {DIRECTORY}, which takes some minutes ...", file=sys.stderr, flush=True)
     shutil.rmtree(DIRECTORY, ignore_errors=True)
-    subprocess.run([sys.executable, "-m", "pip", "install", "--quiet", "--target", PACKAGES, *REQUIREMENTS], check=True)
+    pip = [sys.executable, "-m", "pip", "--python", str(PYTHON)]
+    subprocess.run([*pip, "install", "--quiet", "--target", PACKAGES, *REQUIREMENTS], check=True)
     storage = {"filesystem": {"rootdirectory": str(DIRECTORY / "registry")}}
     settings = {"version": "0.1", "log": {"level": "error"}, "storage": storage}
     (DIRECTORY / "registry.yml").write_text(json.dumps(settings))
@@ -95,7 +97,8 @@ def build_image() -> None:
 
 def _list_layers() -> list[list[str]]:
     """Return the arguments of tar for each layer: the system, PyTorch, and the other packages."""
-    library = Path(sysconfig.get_path("stdlib"))
+    question = "import sysconfig; print(sysconfig.get_path('stdlib'))"
+    library = Path(subprocess.check_output([PYTHON, "-c", question], text=True).strip())
     programs = ["/bin/sh", "/bin/true", "/usr/bin/nice", str(PYTHON)]
     modules = [*library.glob("lib-dynload/*.so"), *PACKAGES.rglob("*.so")]
     # ldd fails for a module that needs a library of another module, and still lists the others.

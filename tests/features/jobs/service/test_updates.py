@@ -365,3 +365,19 @@ def test_a_stopped_update_refills_a_slot_in_which_it_has_failed_with_the_good_ve
 
 def test_an_idle_service_sets_no_timer() -> None:
     assert running().next_wake_us(10 * S) == 0
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+@pytest.mark.parametrize("end", [TaskState.FAILED, TaskState.ERROR])
+def test_a_late_failure_of_a_version_that_never_ran_does_not_count_against_its_correction(order, end):
+    update = {"order": order, "max_failures": 1}
+    service = ServiceState(spec(instances=1, update=update))
+    [broken] = service.place(offer(), S)
+    service.apply(spec(instances=1, update=update, **BETTER))
+
+    note(service, broken.task_id, end, S)
+
+    assert [instance.failures for instance in service.slots()] == [0]
+    clock = Clock(service)
+    clock.step()
+    assert clock.versions() == [1]

@@ -413,7 +413,8 @@ def test_the_memory_figures_are_what_the_program_holds(
     check_peak(bench, program, f"{disk}/data", is_sampled=is_sampled)
 
 
-AWAIT_GO = "echo ready; until [ -e go ]; do sleep 0.1; done"
+AWAIT_GO = "mkfifo go; echo ready; read -r _ <go"
+"""Waits without allocating. A loop that forks while the kernel frees its victim's memory would cost a second victim."""
 GREEDY = "dd if=/dev/zero of=/dev/null bs=100M count=1"
 
 
@@ -457,7 +458,7 @@ def test_a_session_is_killed_for_memory_before_its_larger_task_and_is_told(
     bench.send(RecoverContainers((task.name,)))
     bench.expect(ContainersRecovered)
     bench.send(UpdateContainer(task.name, SMALL))
-    (bench.sandbox(task.name) / "go").touch()
+    (bench.sandbox(task.name) / "go").write_text("\n")
 
     exited = bench.expect(ContainerExited, task.name)
     assert exited.limitation == limitation
@@ -468,7 +469,7 @@ def test_a_session_is_killed_for_memory_before_its_larger_task_and_is_told(
 def test_a_greedy_session_spares_the_larger_process_that_an_earlier_session_has_left(bench: LinuxBench) -> None:
     task = RunningTask(bench, Command((AWAIT_GO,), shell=True), "ready", has_cgroups=True)
     sandbox = bench.sandbox(task.name)
-    reader = "head -c1 >/dev/null; echo holds; until [ -e finish ]; do sleep 0.1; done; cat >/dev/null"
+    reader = "head -c1 >/dev/null; mkfifo finish; echo holds; read -r _ <finish; cat >/dev/null"
     training = f"(dd if=/dev/zero bs=45M count=1; echo status $? >&2) | ({reader})"
     task.run(f"setsid sh -c '{training}' >log 2>&1 &", keeps_detached=True)
     bench.wait_for_file(sandbox / "log", "holds")
@@ -477,9 +478,9 @@ def test_a_greedy_session_spares_the_larger_process_that_an_earlier_session_has_
     assert status == signal.SIGKILL
     assert "so the kernel killed" in said
 
-    (sandbox / "finish").touch()
+    (sandbox / "finish").write_text("\n")
     assert "status 0" in bench.wait_for_file(sandbox / "log", "status")
-    (sandbox / "go").touch()
+    (sandbox / "go").write_text("\n")
     assert bench.expect(ContainerExited, task.name).limitation == ""
 
 
@@ -487,7 +488,7 @@ def test_a_worker_that_raises_its_own_score_is_not_taken_for_a_session(bench: Li
     script = f"{AWAIT_GO}; (echo 1000 >/proc/self/oom_score_adj; exec {GREEDY})"  # as Ray's workers do
     task = RunningTask(bench, Command((script,), shell=True), "ready", has_cgroups=True)
     task.run("true", keeps_detached=True)
-    (bench.sandbox(task.name) / "go").touch()
+    (bench.sandbox(task.name) / "go").write_text("\n")
 
     exited = bench.expect(ContainerExited, task.name)
     assert exited.limitation == "memory"

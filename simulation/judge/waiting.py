@@ -174,8 +174,8 @@ def excuse_of(vacancies: Vacancies, request: ResourceRequest) -> Exemption | Non
 
 
 def _has_lost_host(facts: Facts, instances: list[Process], time_s: float) -> bool:
-    """Whether a host is absent, or that of an instance is silent again after a short return."""
-    hosts = {instance.host for instance in instances}
+    """Whether a host is absent, or that of an index's last instance is silent again after a short return."""
+    hosts = {instance.index: instance.host for instance in instances if instance.start_s <= time_s}.values()
     silences = (
         trouble for trouble in facts.record.troubles if trouble.kind is TroubleKind.AWAY and not trouble.is_heard
     )

@@ -24,6 +24,8 @@ from mesos_actor.raft.backup import encode_backup
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.checks import Claim
 from tests.rig.faults.disks import FILLER
+from tests.rig.lab.layout import DRAINED_HOST
+from tests.rig.nodes import Node
 from tests.rig.premises import LONGEST_JOB_S, Premises
 
 PAST_JOBS = 100_000
@@ -54,7 +56,7 @@ class Model(NamedTuple):
 
 
 def add_past(premises: Premises) -> None:
-    """Give the cluster PAST_JOBS ended jobs, and fill each agent's disk with old checkpoints and foreign data."""
+    """Give the cluster PAST_JOBS ended jobs, and fill the agents' disks with old checkpoints and foreign data."""
     for member, line in MODELS.items():
         premises.members[member].run(line)
     _wait_for_history(premises)
@@ -64,7 +66,7 @@ def add_past(premises: Premises) -> None:
     _write_old_backup(premises.shared / "today.json", backup)
     _restore(premises, backup)
     _fill_disks(premises)
-    premises.say(f"the cluster has {PAST_JOBS:,} past jobs, and {FREE_BYTES >> 20:,} MiB free on each agent")
+    premises.say(f"the cluster has {PAST_JOBS:,} past jobs, and {FREE_BYTES >> 20:,} MiB free on its old agents")
 
 
 def _wait_for_history(premises: Premises) -> None:
@@ -150,9 +152,14 @@ def _restore(premises: Premises, backup: Path) -> None:
     premises.say(f"the history answers {premises.now_s() - start_s:.0f} s after the restore")
 
 
+def _list_old_agents(premises: Premises) -> list[Node]:
+    """Leave out the drained host, which would copy its checkpoints to three masters that share its cores."""
+    return [agent for agent in premises.list_nodes("agent") if agent.name != DRAINED_HOST]
+
+
 def _fill_disks(premises: Premises) -> None:
     owner = premises.members["dee"]
-    agents = premises.list_nodes("agent")
+    agents = _list_old_agents(premises)
     for agent in agents:
         size = f"--instances {CHECKPOINTS} --mem 64 --disk {CHECKPOINT_MIB + 1} --constraint hostname=={agent.name}"
         owner.run(f"mesos-actor submit --name old-{agent.name} {size} -- fallocate -l {CHECKPOINT_MIB}M checkpoint")
@@ -176,7 +183,7 @@ def check_past(premises: Premises) -> Iterator[Claim]:
 
     removed = 0
     unexplained = []
-    for agent in premises.list_nodes("agent"):
+    for agent in _list_old_agents(premises):
         for index in range(CHECKPOINTS):
             listed = premises.members["dee"].attempt(f"mesos-actor files ls old-{agent.name}.{index}")
             if listed.returncode and "disk" in listed.stderr:

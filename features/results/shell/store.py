@@ -248,7 +248,10 @@ class ResultStore:
             percent = LEFTOVERS_PERCENT if piece.is_leftover else DECLARED_PERCENT
         if error := fit_error(needed_bytes, limits.capacity_bytes * percent // 100 - taken.total()):
             return f"{DISK_FULL if limits.capacity_bytes < limits.max_bytes else FULL}: {error}"
-        if piece.team and (error := fit_error(needed_bytes, limits.max_bytes // 2 - taken[piece.team])):
+        team_bytes = limits.max_bytes // 2
+        if piece.is_leftover:  # scratch files must not crowd out the team's own output files and workdirs
+            team_bytes = team_bytes * percent // 100
+        if piece.team and (error := fit_error(needed_bytes, team_bytes - taken[piece.team])):
             return f"{TEAM_FULL}: {error}"
 
         while self._used.total() + needed_bytes > limits.capacity_bytes:

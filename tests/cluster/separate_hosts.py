@@ -203,10 +203,7 @@ class Host:
     def attempt(self, *command: str, limit_s: float = 60.0) -> subprocess.CompletedProcess[str]:
         """Run a command there to its end, or kill it after `limit_s`."""
         inside = self._inside("timeout", "--signal=KILL", str(limit_s), *command)
-        # Linux may share the cores among sessions. In ours, all commands together would get as much as one task.
-        return subprocess.run(
-            inside, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, start_new_session=True
-        )
+        return subprocess.run(inside, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
 
     def run(self, *command: str, limit_s: float = 60.0) -> str:
         """Return a command's output. Raises ChildProcessError unless it succeeds."""

@@ -52,7 +52,10 @@ class Platform:
 
     def _stored_cents(self) -> list[int]:
         query = f"psql -XAt -c \"SELECT cents FROM sales WHERE day = '{self._day}'\""
-        return list(map(int, self._owner.attempt(f"mesos-actor exec {self._job('db')} -- {query}").stdout.split()))
+        line = f"mesos-actor exec --timeout 3m {self._job('db')} -- {query}"
+        # An incident may have stopped the database, and then no output does not mean no sales.
+        patiently = f"until rows=$({line}); do sleep 3; done; echo $rows"
+        return list(map(int, self._owner.run(patiently).split()))
 
     def run_day(self, _member: Person, _name: str) -> None:
         self._day += timedelta(days=1)

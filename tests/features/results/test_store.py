@@ -77,3 +77,9 @@ def test_neither_a_missing_piece_nor_another_agents_is_an_answer(db: sqlite3.Con
 
     assert has(store, "half", 9_999) and not has(store, "half", 10_000)
     assert not has(store, "half", agent_id=AgentId("other"))
+
+
+def test_a_teams_leftovers_leave_space_for_its_output_files(db):
+    store = ResultStore(db)
+    assert [save(store, name, "ads", is_leftover=True).partition(":")[0] for name in "ab"] == ["", TEAM_FULL]
+    assert not save(store, "output", "ads")

@@ -1,4 +1,4 @@
-"""Installs the wheel and the sdist by pipx and by uv, and uses each installation far from the checkout.
+"""Installs the wheel, the sdist and the last commit by pipx and by uv, and uses each installation far from the checkout.
 
 python -m tests.release.packages
 """
@@ -40,7 +40,11 @@ def check_page(address: str) -> int:
     assert browser.open(address).read() == (STATIC / "index.html").read_bytes()
     files = [path for path in STATIC.rglob("*") if path.suffix in (".js", ".css", ".svg")]
     for path in files:
-        assert browser.open(urllib.parse.urljoin(address, str(path.relative_to(STATIC)))).read() == path.read_bytes()
+        served = browser.open(urllib.parse.urljoin(address, str(path.relative_to(STATIC)))).read()
+        if path.name == "chosen_cluster.js":  # `page` writes its cluster into this one
+            assert b"MESOS_ACTOR_MASTERS=127.0.0.1:" in served, served
+        else:
+            assert served == path.read_bytes(), path
     return len(files)
 
 
@@ -73,7 +77,7 @@ def main(top: Path) -> None:
     sdist, wheel = build(top / "dist")
     check_contents(wheel)
     output_of(*UV, "pip", "install", "--python", sys.executable, "--target", top / "pipx", "pipx")
-    for kind, package in (("wheel", wheel), ("sdist", sdist)):
+    for kind, package in (("wheel", wheel), ("sdist", sdist), ("git", f"git+{ROOT.as_uri()}")):
         for tool in ("uv", "pipx"):
             place = top / f"{kind}-{tool}"
             tools, programs = str(place / "tools"), str(place / "bin")
@@ -86,7 +90,7 @@ def main(top: Path) -> None:
             output_of(*command, "--python", sys.executable, package, cwd=top, env=env)
             count = use(f"{programs}/mesos-actor", place / "cluster")
             print(f"{kind} by {tool}: a cluster ran a command and a batch, and served {count} files of the page")
-    print(f"All four installations of {__version__} work.")
+    print(f"All six installations of {__version__} work.")
 
 
 if __name__ == "__main__":

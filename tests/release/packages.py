@@ -1,4 +1,4 @@
-"""Installs the wheel, the sdist and the last commit by pipx and by uv, and uses each installation far from the checkout.
+"""Installs the wheel, the sdist and the last commit by pipx and by uv, and uses each far from the checkout.
 
 python -m tests.release.packages
 """
@@ -42,7 +42,7 @@ def check_page(address: str) -> int:
     for path in files:
         served = browser.open(urllib.parse.urljoin(address, str(path.relative_to(STATIC)))).read()
         if path.name == "chosen_cluster.js":  # `page` writes its cluster into this one
-            assert b"MESOS_ACTOR_MASTERS=127.0.0.1:" in served, served
+            assert served.startswith(b"export const VARIABLES = "), served
         else:
             assert served == path.read_bytes(), path
     return len(files)

@@ -6,6 +6,7 @@ A sample is a stopped cluster that one release has filled, as /srv of a `Machine
     work/          their work directories
     keys/          the key directories of the operator, the user ann and the agents, and the HTTP secret of robot
     home/          where the commands were typed: output files, and a framework's own store
+    tmp/           of the user's cache, the shells in which jobs were typed; since 0.8
     backup.json    what `registry export` wrote
     answers.json   what commands printed with `--json` just before the stop
 
@@ -20,7 +21,8 @@ from pathlib import Path
 from mesos_actor.protocol.releases import Release, parse_release
 
 FROZEN = Path(__file__).resolve().parents[1] / ".frozen"
-PARTS = ("etc", "work", "keys", "home", "backup.json", "answers.json")
+SHELLS = "tmp/mesos-actor-shells"
+PARTS = ("etc", "work", "keys", "home", "backup.json", "answers.json", SHELLS)
 OLDEST = Release(0, 4)
 """The first release whose data opens. The sample of 0.3 is there to be refused, and has only two jobs."""
 
@@ -38,7 +40,8 @@ def sampled_releases() -> list[Release]:
 def pack(directory: Path, archive: Path) -> None:
     archive.parent.mkdir(exist_ok=True)
     options = ("--numeric-owner", "--sort=name", "--use-compress-program=gzip -9n")
-    subprocess.run(["tar", "--create", *options, "--file", archive, "--directory", directory, *PARTS], check=True)
+    parts = [part for part in PARTS if part != SHELLS or (directory / SHELLS).exists()]
+    subprocess.run(["tar", "--create", *options, "--file", archive, "--directory", directory, *parts], check=True)
 
 
 def unpack(release: Release | str, directory: Path) -> Path:
@@ -46,4 +49,6 @@ def unpack(release: Release | str, directory: Path) -> Path:
     directory.mkdir(parents=True, exist_ok=True)
     options = ("--numeric-owner", "--preserve-permissions", "--warning=no-timestamp")
     subprocess.run(["tar", "--extract", *options, "--file", archive_of(release), "--directory", directory], check=True)
+    for shell in (directory / SHELLS).glob("*"):
+        shell.touch()  # or it would expire when the sample is 90 days old
     return directory

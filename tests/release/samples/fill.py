@@ -20,15 +20,12 @@ from tests.release.samples import answers, contents
 from tests.release.samples.archives import OLDEST, PARTS, archive_of, pack
 from tests.release.samples.machine import AGENTS, booted, obstacle
 
-SYSTEM_PYTHON = "/usr/bin/python3"
-"""Another interpreter's path could tell about this host."""
-
 
 def install(commit: str, directory: Path) -> Path:
     """Install a commit, or else the checkout, and return its virtual environment."""
     _, wheel = build(directory / "dist", commit)
     venv = directory / "venv"
-    output_of(*UV, "venv", "--python", SYSTEM_PYTHON, venv)
+    output_of(*UV, "venv", "--python", sys.executable, venv)
     output_of(*UV, "pip", "install", "--python", venv, wheel)
     return venv
 
@@ -60,7 +57,8 @@ def make_sample(installation: Path, directory: Path) -> Path:
 
 def check_anonymous(directory: Path, installation: Path) -> None:
     """No file of the sample names a path of this host."""
-    paths = [bytes(path) for path in (directory, installation, ROOT, Path(sys.prefix), Path.home() / ".")]
+    pythons = {Path(sys.prefix), Path(sys.base_prefix)} - {Path("/usr")}
+    paths = [bytes(path) for path in (directory, installation, ROOT, *pythons, Path.home() / ".")]
     for part in PARTS:
         for file in filter(Path.is_file, (directory / part, *(directory / part).rglob("*"))):
             content = file.read_bytes()

@@ -33,6 +33,8 @@ RUNNING = (
     *("*tasks[tally *", "*tasks[store *", "actors list[*].reason", "actors list[*].restarts"),
     *(f"{question}*task_id" for question in ("actors list", "endpoints", "service list", "volume list")),
     *("service list*.running_since_us", "history usage*_hours", "history usage*.tasks", "shares*.past_use"),
+    # If the hosts are slow to start, the pool tries to rent one for those two jobs.
+    *("pool list[*].hosts", "pool list[*].host_hours", "pool list[*].problem"),
 )
 OF_A_LEADER = (
     # A leader knows these only since its election, whatever its release is.

@@ -21,15 +21,17 @@ HOSTS = ("127.0.0.2", "127.0.0.3")
 USER = "nobody" if os.geteuid() == 0 else None
 """As on a login node, a program runs as the same Unix user as its jobs. None: as we do."""
 SNAKEMAKE = "snakemake --executor slurm --jobs 2 --slurm-init-seconds-before-status-checks 2"
-TORCHX = "uvx torchx@0.7.0"
-"""It needs an older urllib3 than mesos-actor, and so an environment of its own."""
+TORCHX = "uvx --python '<3.14' torchx@0.7.0"
+"""It needs an older Python and urllib3 than mesos-actor, and so an environment of its own."""
+PARSL_PYTHON = "uv run --no-project --python '<3.15' --with parsl==2026.12.14 python"
+"""Parsl pickles with dill 0.4.1, which fails under Python 3.15."""
 DRIVERS = {
     "submitit": ("python submitit_jobs.py", ["job: 12", "array: [11, 22, 33]", "(1, 3)]", "training: 2 runs"]),
     "dask_cluster": ("python dask_cluster.py", ["sum: 285"]),
     "dask_runner": ("srun -n 4 python dask_runner.py", ["2 workers: 11"]),
     "snakemake": (f"{SNAKEMAKE} && echo total: $(cat total.txt)", ["total: 13"]),
     "snakemake_failure": (f"! {SNAKEMAKE} broken", ["Error in rule broken", "SLURM status is: 'FAILED'"]),
-    "parsl": ("python parsl_apps.py", ["nodes: 2", "block: RUNNING"]),
+    "parsl": (f"{PARSL_PYTHON} parsl_apps.py", ["nodes: 2", "block: RUNNING"]),
     "lightning": (
         "sbatch --wait lightning.sbatch && cat lightning.out",
         ["node 0 of 2: slope 3.00", "node 1 of 2: slope 3.00"],

@@ -1,0 +1,22 @@
+"""Lets Parsl send functions under Python 3.15, whose code objects dill 0.4.1 cannot pickle."""
+
+from __future__ import annotations
+
+import cloudpickle
+from parsl.serialize.concretes import PickleSerializer
+from parsl.serialize.facade import register_method_for_code, register_method_for_data
+
+
+class CloudpickleSerializer(PickleSerializer):
+    """A worker loads the class that the identifier names. That is Parsl's own, so workers need no adapter."""
+
+    identifier = b"parsl.serialize.concretes PickleSerializer"
+
+    def serialize(self, data: object) -> bytes:
+        return bytes(cloudpickle.dumps(data))
+
+
+def register_serializer() -> None:
+    """Parsl tries its serializers in order, so this one gets only what dill has refused."""
+    register_method_for_code(CloudpickleSerializer())
+    register_method_for_data(CloudpickleSerializer())

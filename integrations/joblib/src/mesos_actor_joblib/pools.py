@@ -23,7 +23,8 @@ class _Executor(ClusterExecutor):
     _has_settings = False
 
     def __init__(self, **options: Any) -> None:
-        super().__init__(**{"run_top": False} | options)
+        options.setdefault("run_top", False)
+        super().__init__(**options)
 
 
 class Pool:

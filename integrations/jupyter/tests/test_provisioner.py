@@ -143,8 +143,8 @@ def test_a_kernel_that_fits_nowhere_fails_to_start_and_says_why() -> None:
 def test_a_misspelt_setting_is_refused() -> None:
     with pytest.raises(ValueError, match="'cpu' is unknown"):
         manager_with(cpu=2).start_kernel()
-    with pytest.raises(InvalidInput, match="give 'mem' in job_options"):
-        manager_with(mem_mb=2).start_kernel()
+    with pytest.raises(InvalidInput, match=r"mem: .* give it in job_options"):
+        manager_with(mem=2).start_kernel()
 
 
 def test_options_arrive_and_the_environment_stays_as_it_is(tmp_path: Path) -> None:

@@ -657,8 +657,9 @@ class ServiceInstances:
         instance.failures = 0
         instance.not_before_us = 0
         if is_own_end(status) and not instance.ending:
-            if earlier_failures:  # a first crash is mended at once
-                instance.not_before_us = now_us + self.backoff(earlier_failures - 1)
+            # A first crash is mended at once. A worker that exits well has no work, and its service may soon shrink.
+            if earlier_failures or status.state is TaskState.FINISHED:
+                instance.not_before_us = now_us + self.backoff(max(0, earlier_failures - 1))
             instance.failures = earlier_failures + 1
             instance.failed_task = instance.task_id
             if _has_run(status):

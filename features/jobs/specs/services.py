@@ -138,7 +138,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The number or id of a job that [owns](../work/queue.md#drivers-and-workers) this service. The service is
     cancelled when that job ends."""
     backoff: Duration = "1s"
-    """The delay before a restart, from the second failure in a row; doubles up to `backoff_max`."""
+    """The delay before a restart, after an exit with 0 or a second failure in a row; doubles up to `backoff_max`."""
     backoff_max: Duration = "1m"
     """The longest delay before a restart."""
     update: UpdateSpec = UpdateSpec()

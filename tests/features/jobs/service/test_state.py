@@ -207,3 +207,12 @@ def test_an_unready_instance_shows_the_latest_reason_that_its_agent_gave() -> No
     assert service.unready == {"web.0.1": "status 503"}
     assert service.running == 3
     assert service.ready == 2
+
+
+@pytest.mark.parametrize(("end", "delay_s"), [(TaskState.FAILED, 0), (TaskState.FINISHED, 15)])
+def test_a_first_crash_is_mended_at_once_but_an_idle_worker_that_exits_waits(end, delay_s):
+    service = running(backoff="15s")
+
+    note(service, "web.0.1", end, 100 * S)
+
+    assert next(second for second in range(100, 200) if service.place(offer(), second * S)) == 100 + delay_s

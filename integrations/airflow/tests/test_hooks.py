@@ -101,7 +101,7 @@ def test_options_arrive(executor: MesosActorExecutor, two_agents: LocalCluster) 
     assert (task["role"], time_limit_ms(task), task["resources"]["mem"]) == ("lab", 3_600_000, 2048)
 
 
-def test_an_old_setting_is_refused(executor: MesosActorExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("AIRFLOW__MESOS_ACTOR__FAILOVER_TIMEOUT_S", "60")
-    with pytest.raises(InvalidInput, match="give 'failover_timeout' in job_options"):
+def test_a_jobs_key_is_refused(executor: MesosActorExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AIRFLOW__MESOS_ACTOR__FAILOVER_TIMEOUT", "60")
+    with pytest.raises(InvalidInput, match=r"failover_timeout: .* give it in job_options"):
         executor.start()

@@ -55,7 +55,7 @@ class MesosActorExecutor(BaseExecutor):
 
     def start(self) -> None:
         """Read the settings. Raises InvalidInput or AirflowConfigException."""
-        refuse_loose_keys(filter(self._setting, ("role", "failover_timeout_s")))
+        refuse_loose_keys(filter(self._setting, ("role", "failover_timeout")))
         env = {name: escaped(value) for name, value in self._environment().items()}
         given = self.conf.getjson(SECTION, "job_options", fallback={})
         self._options = adapter_options(DEFAULT_OPTIONS | {"env": env}, given, REFUSED)

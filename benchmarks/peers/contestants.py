@@ -182,7 +182,8 @@ class InvitedUser(MesosActor):
 
     def start(self, slots: int) -> None:
         super().start(slots)
-        token = self._cli("invite", "user", "ada", "--users", ":agent").split("join ")[1].split()[0]
+        users = ("--users", ":agent") if os.getuid() else ()  # only root can give a team its own Unix user
+        token = self._cli("invite", "user", "ada", *users).split("join ")[1].split()[0]
         self.env["MESOS_ACTOR_KEY_DIR"] = str(self.directory / "ada")
         self._cli("join", token, "--key-dir", self.env["MESOS_ACTOR_KEY_DIR"])
 

@@ -237,7 +237,9 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the clusters are ended
     print(quiet(), flush=True)
     figures: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-    with tempfile.TemporaryDirectory(prefix="peers-") as directory:
+    # Below /tmp, a confined task would have to rebuild the path to its sandbox in its own /tmp.
+    parent = None if os.getuid() else "/var/cache"
+    with tempfile.TemporaryDirectory(prefix="peers-", dir=parent) as directory:
         Path(directory).chmod(0o711)  # Nomad does not run as root
         for number in range(options.rounds):
             in_turn = dict(reversed(entrants.items())) if number % 2 else entrants

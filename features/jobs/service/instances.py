@@ -657,10 +657,7 @@ class ServiceInstances:
         instance.failures = 0
         instance.not_before_us = 0
         if is_own_end(status) and not instance.ending:
-            # A first crash is mended at once. A worker that exits well has no work, and its service may soon shrink.
-            if earlier_failures or status.state is TaskState.FINISHED:
-                instance.not_before_us = now_us + self.backoff(max(0, earlier_failures - 1))
-            instance.failures = earlier_failures + 1
+            self._count_failure(instance, status, earlier_failures, now_us)
             instance.failed_task = instance.task_id
             if _has_run(status):
                 self.crashes.add(Crash(now_us, instance.task_id, instance.version))
@@ -683,6 +680,16 @@ class ServiceInstances:
         instance.ports = ()
         instance.is_stale = False
         self._persist(instance)
+
+    def _count_failure(self, instance: ServiceInstance, end: Status, earlier_failures: int, now_us: int) -> None:
+        """Count a crash, and begin the back-off. That of a replaced version says nothing about the slot's next task."""
+        if self.version_for(instance).number != instance.version:
+            return
+
+        instance.failures = earlier_failures + 1
+        # A first failure is mended at once. A worker that exits with 0 has no work, and its service may soon shrink.
+        if earlier_failures or end.state is TaskState.FINISHED:
+            instance.not_before_us = now_us + self.backoff(max(0, earlier_failures - 1))
 
     def _count_lost_host(self, instance: ServiceInstance, end: Status, now_us: int) -> None:
         instance.lost_hosts = after_running(instance.lost_hosts, _uptime_us(instance, now_us))

@@ -684,9 +684,6 @@ class ServiceState(DesiredService):
             return
 
         self._task_ended(instance, status, now_us)
-        if instance.failures and self.version_for(instance).number != instance.version:
-            instance.failures = instance.not_before_us = 0  # the version that has failed will not run again
-            self._persist(instance)
         if is_judged and self.former is not None and instance.failures >= self.spec.update.max_failures:
             self.fail_rollout(_describe(status))
         if instance.successor is not None and not self.is_behind(instance):

@@ -41,8 +41,8 @@ def check_page(address: str) -> int:
     files = [path for path in STATIC.rglob("*") if path.suffix in (".js", ".css", ".svg")]
     for path in files:
         served = browser.open(urllib.parse.urljoin(address, str(path.relative_to(STATIC)))).read()
-        if path.name == "chosen_cluster.js":  # `page` writes its cluster into this one
-            assert served.startswith(b"export const VARIABLES = "), served
+        if path.name == "chosen_cluster.js":  # `page` writes its options into this one, and has none here
+            assert served == b'export const VARIABLES = "";\n', served
         else:
             assert served == path.read_bytes(), path
     return len(files)

@@ -153,7 +153,7 @@ def _restore(premises: Premises, backup: Path) -> None:
 
 
 def _list_old_agents(premises: Premises) -> list[Node]:
-    """Leave out the drained host, which would copy its checkpoints to three masters that share its cores."""
+    """Return the agents that hold old checkpoints. The drained one has none, since saving them would take minutes."""
     return [agent for agent in premises.list_nodes("agent") if agent.name != DRAINED_HOST]
 
 

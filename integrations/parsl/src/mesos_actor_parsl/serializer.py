@@ -8,7 +8,9 @@ from parsl.serialize.facade import register_method_for_code, register_method_for
 
 
 class CloudpickleSerializer(PickleSerializer):
-    """A worker loads the class that the identifier names. That is Parsl's own, so workers need no adapter."""
+    """Serializes Parsl's apps and their arguments with cloudpickle. A worker reads them with the class that the
+    identifier names. That class is Parsl's own, so workers need no adapter.
+    """
 
     identifier = b"parsl.serialize.concretes PickleSerializer"
 
@@ -17,6 +19,6 @@ class CloudpickleSerializer(PickleSerializer):
 
 
 def register_serializer() -> None:
-    """Parsl tries its serializers in order, so this one gets only what dill has refused."""
+    """Add the serializer to Parsl's. Parsl tries them in order, so it gets only what dill has refused."""
     register_method_for_code(CloudpickleSerializer())
     register_method_for_data(CloudpickleSerializer())

@@ -152,17 +152,17 @@ def test_an_old_directory_is_exported_as_it_is_and_migrated_by_the_import(tmp_pa
         assert [task["resources"]["mem"] for task in machine.json("tasks defaults")] == [128]
 
 
-@pytest.mark.parametrize("free_kib", [40, *(pytest.param(kib, marks=pytest.mark.thorough) for kib in (0, 160))])
+@pytest.mark.parametrize("free_kib", [0, 40, pytest.param(160, marks=pytest.mark.thorough)])
 def test_a_migration_that_meets_a_full_disk_waits_for_space(tmp_path, free_kib):
     with booted(unpack(OLDEST, tmp_path)) as machine:
         machine.shell("mv /srv/work /srv/tmp; mkdir /srv/work; mount -t tmpfs -o size=1g tmpfs /srv/work")
         machine.shell("rm -r /srv/tmp/work/*/*/reserve; cp -a /srv/tmp/work /srv")
         machine.shell(f"mount -o remount,size=$(($(df --output=used /srv/work | tail -1) + {free_kib}))k /srv/work")
 
-        # With more space an agent gets through, and then rightly removes old sandboxes from its full disk.
-        late = AGENTS if free_kib > 40 else ()
+        # With any space an agent may get through, and then rightly removes old sandboxes from its full disk.
+        late = AGENTS if free_kib else ()
         daemons = [machine.launch(name, "--moved") for name in ("master", *AGENTS) if name not in late]
-        until(lambda: "start_waits_for_disk" in daemons[0].err(), "the master's complaint")
+        until(lambda: all("start_waits_for_disk" in daemon.err() for daemon in daemons), "each daemon's complaint")
         machine.shell("mount -o remount,size=100g /srv/work")
         daemons += [machine.launch(name, "--moved") for name in late]
         for daemon in daemons:

@@ -94,15 +94,15 @@ def test_status_names_the_task_that_has_failed_and_not_its_replacement(replaceme
     sim = team_cluster()
     service = {"name": "web", "command": ["sleep", "20"], "cpus": 0.1, "backoff": "1m", "backoff_max": "1h"}
     job = submit(sim, "service", service)
-    sim.run(300)
+    sim.run(250)  # the third task has ended, and the fourth is not due yet
 
     corrected = service | {"command": replacement.split(), "readiness_check": {"command": ["false"]}}
     instruct(sim, job, "apply", spec=corrected)
     sim.run(30)
 
     status = type_command(sim, "status").text
-    assert "Last, web.0.4: " in status
-    assert "logs --stderr web.0.4" in status
+    assert "Last, web.0.3: " in status
+    assert "logs --stderr web.0.3" in status
 
 
 def prefixes(sim: SimCluster, line: str) -> list[str]:

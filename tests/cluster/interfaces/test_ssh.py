@@ -272,7 +272,7 @@ def test_a_services_name_means_the_live_one_whoever_has_applied_it(lab: Cluster,
     lab.write_file("web.toml", 'name = "web"\ncommand = ["sleep", "1000"]\ncpus = 0.1\nmem = 32\n')
     apply = ("service", "apply", str(lab.directory / "web.toml"))
     lab.ok(*apply)
-    lab.ok("service", "remove", "web")
+    lab.ok("service", "remove", "--wait", "web")
 
     number = lab.cli(*apply, env=as_bob).out.split()[0]
 

@@ -46,9 +46,15 @@ class LoopDisk:
     def unmount(self) -> None:
         subprocess.run(["umount", "--lazy", self.directory], check=True)
 
+    def _require_mount(self) -> None:
+        """Without its mount the directory is on the machine's own disk, which a fault would stop."""
+        if not self.directory.is_mount():
+            raise OSError(f"{self.directory} is not mounted")
+
     @contextlib.contextmanager
     def hang(self) -> Generator[None]:
         """Let every write wait until the block ends. No signal ends such a wait."""
+        self._require_mount()
         subprocess.run(["/sbin/fsfreeze", "--freeze", self.directory], check=True)
         self.is_hanging = True
         try:
@@ -59,6 +65,7 @@ class LoopDisk:
 
     def cut_power(self) -> None:
         """Drop all that the kernel has not written yet. Every later write fails, until `restore_power`."""
+        self._require_mount()
         descriptor = os.open(self.directory, os.O_RDONLY)
         try:
             fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))

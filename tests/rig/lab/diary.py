@@ -9,7 +9,7 @@ from tests.rig.work.routines import Outcome
 
 
 class Holding(NamedTuple):
-    team: str
+    role: str
     job_name: str
     cpus: float
 

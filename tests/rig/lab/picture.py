@@ -24,7 +24,7 @@ class Layer(NamedTuple):
     label: str
     colour: str
     kinds: tuple[str, ...] = ()
-    """How the names of its jobs and routines begin. The layer without any has all other jobs of its team."""
+    """How the names of its jobs, subroles and routines begin. The layer without any has all other jobs of its team."""
 
 
 LAYERS = (
@@ -35,6 +35,7 @@ LAYERS = (
     Layer("bio", "MapReduce", "#5B2C9F", ("word-count",)),
     Layer("bio", "plain batches, a gang", "#C6E2F5"),
     Layer("ads", "etcd", "#5A2D0C", ("etcd",)),
+    Layer("ads", "the data platform", "#7F7F7F", ("platform",)),
     Layer("ads", "Spark", "#F28E1C", ("spark", "executors")),
     Layer("ads", "MPI by sbatch", "#C1272D", ("mpi",)),
     Layer("ads", "pymesos (Mesos' API)", "#F08CC0", ("pymesos",)),
@@ -45,8 +46,9 @@ LAYERS = (
 
 
 def _find_layer(holding: Holding) -> Layer:
-    layers = [layer for layer in LAYERS if layer.team == holding.team]
-    return next(layer for layer in layers if not layer.kinds or holding.job_name.startswith(layer.kinds))
+    team, _, subrole = holding.role.partition("/")
+    layers = [layer for layer in LAYERS if layer.team == team]
+    return next(layer for layer in layers if not layer.kinds or (subrole or holding.job_name).startswith(layer.kinds))
 
 
 def _count_cpus(usage: Usage, layer: Layer) -> float:

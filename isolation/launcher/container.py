@@ -181,6 +181,8 @@ class Container:
         #: Started by a former launcher, so it is not our child.
         self.adopted = False
         self.pidfd = -1
+        #: Whether a kill was asked for, even if it came too late for the command to count as `killed`.
+        self.is_end_wanted = False
         #: Whether only the main process gets TERM, because it relays the container's own stop signal to the command.
         self.relays = False
         #: The signal that a kill sends to the command alone (stopping.py); 0: TERM to all processes.

@@ -38,7 +38,7 @@ LEAST_PAUSE_MS = 5
 MOST_PAUSE_MS = 200
 """The longest interval at which a relay checks whether a full file has space again."""
 FINISH_S = 30.0
-"""How long a container's exit waits for its relay."""
+"""How long a container's exit waits for its relay after a kill. Without one it waits, as a blocked writer would."""
 ADOPTED_FINISH_S = 1.0
 """How long a container's exit waits for the relay of an earlier launcher. That wait blocks the launcher."""
 _FINISH = signal.SIGUSR1
@@ -207,11 +207,14 @@ class OutputRelays:
     def finish(self, container: Container) -> bool:
         """Have the relay of a container without processes empty its pipes. Returns whether nothing is left to await."""
         pid = self._pids.get(container)
-        if pid is not None and container not in self._deadlines_s:
-            self._deadlines_s[container] = time.monotonic() + FINISH_S
-            os.kill(pid, _FINISH)
-            os.kill(pid, signal.SIGCONT)
-        return pid is None
+        if pid is None:
+            return True
+
+        os.kill(pid, _FINISH)
+        os.kill(pid, signal.SIGCONT)
+        if container.is_end_wanted:
+            self._deadlines_s.setdefault(container, time.monotonic() + FINISH_S)
+        return False
 
     def on_reaped(self, pid: int, wait_status: int) -> Container:
         """Note a relay's end, and return its container."""

@@ -527,6 +527,8 @@ class Watcher:
         A command that has ended by itself does not count as killed, however late the launcher has learnt of that end.
         """
         was_ended = container.ended
+        container.is_end_wanted = True
+        self._changed[container.id] = container  # its relay now has a deadline
         if container.runner:
             self.on_answers()  # a command that runs already gets its grace period
         self.reap()

@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import fcntl
+import math
 import os
 import resource
 import signal
+import socket
 from collections.abc import Callable
+from pathlib import Path
 
 import psutil
 import pytest
 
+from mesos_actor.isolation.launcher.container import Container
+from mesos_actor.isolation.launcher.output_relay import OutputRelays
+from mesos_actor.isolation.launcher.program import Program
 from mesos_actor.isolation.output.attached import AttachedReader, capacity_bytes
 from mesos_actor.isolation.output_pipes import PIPE_READ_BYTES
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerStarted, KillContainer, LaunchContainer
@@ -96,3 +103,37 @@ def test_a_task_whose_output_is_lost_does_not_succeed(real: RealBench, make_laun
     exited = real.expect(ContainerExited, A)
     assert exited.exit_status is None
     assert exited.text == f"some of its output is lost: {cause}"
+
+
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")  # unlike the launcher, xdist has a thread
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_only_a_kill_gives_up_output_whose_write_hangs(tmp_path: Path, is_killed: bool) -> None:
+    from_task, tasks_output = os.pipe()
+    disk, file = os.pipe()
+    held = bytes(fcntl.fcntl(file, fcntl.F_GETPIPE_SZ))
+    os.write(file, held)  # so the relay's write hangs until the test reads
+    os.write(tasks_output, b"last")
+    container = Container(A, str(tmp_path))
+    container.code, container.is_end_wanted = 0, is_killed
+    relays = OutputRelays()
+    program = Program(argv=["true"], env={}, cwd=str(tmp_path))
+    with relays.start(container, program) as to_relay, socket.socket(fileno=os.dup(to_relay)) as sending:
+        socket.send_fds(sending, [b"\0"], [from_task, file])
+    for descriptor in (from_task, tasks_output, file):
+        os.close(descriptor)
+    (pid,) = relays.containers
+
+    assert not relays.finish(container)
+    relays.take_overdue(math.inf)
+    with open(disk, "rb") as reading:
+        written = reading.read()
+    relays.on_reaped(pid, os.waitpid(pid, 0)[1])
+    relays.on_ended(container)
+
+    if is_killed:
+        assert (container.code, container.text) == (
+            None,
+            "some of its output is lost: it could not be written within 30 s",
+        )
+    else:
+        assert (container.code, container.text, written) == (0, "", held + b"last")

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -23,7 +24,8 @@ from typing import Any, ClassVar
 from benchmarks.measuring import cpu_s, memory_mib
 from benchmarks.peers.real_slurm import real_slurm
 from benchmarks.peers.sweep_project import PACKAGE, PROJECT, STEP, write_project
-from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports
+from mesos_actor.isolation.launcher.process_tree import descendants_of
+from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports, read_process
 
 TRUE = "/bin/true"
 SHORT_SCRIPT = "echo a line; echo 1 > result-$$.txt"
@@ -38,7 +40,7 @@ Graph = list[list[int]]
 
 
 def _is_sleeper(pid: int) -> bool:
-    return Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1] == list(SLEEP)
+    return os.fsdecode(read_process(pid, "cmdline")).split("\0")[:-1] == list(SLEEP)
 
 
 class Contestant(ExitStack):
@@ -56,6 +58,16 @@ class Contestant(ExitStack):
         self.env = self._processes.environment()
         del self.env["MESOS_ACTOR_KEY_DIR"]  # keys go where they do for a user, in the cluster's own HOME
         self.callback(self._processes.end)
+        self.callback(self._end_sleepers)
+
+    def _family(self) -> set[int]:
+        """Its living processes. A team's tasks have another HOME, and so are only found by their ancestors."""
+        return {pid for known in self._processes.living() for pid in (known, *descendants_of(known))}
+
+    def _end_sleepers(self) -> None:
+        for pid in filter(_is_sleeper, self._family()):
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
 
     def start(self, slots: int) -> None:
         """Return when tasks can be submitted."""
@@ -66,15 +78,15 @@ class Contestant(ExitStack):
 
     def cpu_s(self) -> float:
         """The CPU time so far of its living processes."""
-        return sum(map(cpu_s, self._processes.living()))
+        return sum(map(cpu_s, self._family()))
 
     def wait_for_sleepers(self, count: int) -> None:
         """Return when so many of the tasks of `hold` run."""
-        self._until(lambda: sum(map(_is_sleeper, self._processes.living())) == count, 0.5)
+        self._until(lambda: sum(map(_is_sleeper, self._family())) == count, 0.5)
 
     def memory_mib(self) -> float:
         """The proportional memory of its living processes, without the commands of the tasks of `hold`."""
-        return sum(memory_mib(pid) for pid in self._processes.living() if not _is_sleeper(pid))
+        return sum(memory_mib(pid) for pid in self._family() if not _is_sleeper(pid))
 
     def _call(self, *command: object, stdin: str = "") -> str:
         words = list(map(str, command))

@@ -62,7 +62,8 @@ class Contestant(ExitStack):
 
     def _family(self) -> set[int]:
         """Its living processes. A team's tasks have another HOME, and so are only found by their ancestors."""
-        return {pid for known in self._processes.living() for pid in (known, *descendants_of(known))}
+        family = {pid for known in self._processes.living() for pid in (known, *descendants_of(known))}
+        return {pid for pid in family if read_process(pid, "cmdline")}  # a zombie has none
 
     def _end_sleepers(self) -> None:
         for pid in filter(_is_sleeper, self._family()):

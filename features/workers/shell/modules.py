@@ -27,7 +27,8 @@ MAX_LOOKED_AT = 200
 OURS = "mesos_actor"
 """The name of our own package, which is never sent, because the workers have it."""
 _INSTALLED = ("site-packages", "dist-packages")
-_STANDARD = f"{Path(os.__file__).parent}{os.sep}"
+_STANDARD = tuple(f"{file.parent}{os.sep}" for file in (Path(os.__file__), Path(os.__file__).resolve()))
+"""The standard library's folder, as `import` spells it and without links."""
 MAX_DATA_BYTES = 4 << 20
 """Limit on the data files of one package."""
 MAX_PACKAGE_ENTRIES = 20_000

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import os
+import subprocess
 import sys
 import types
 import zipfile
@@ -152,3 +154,23 @@ def test_what_was_installed_beside_the_programs_modules_stays(program: Path, mon
     monkeypatch.syspath_prepend(program)
 
     assert names(OwnModules()) == ["helper.py"]
+
+
+def test_no_library_travels_because_a_link_leads_to_it(tmp_path: Path) -> None:
+    """pyenv, uv and Homebrew link to the folder of a Python."""
+    (tmp_path / "python").symlink_to(sys.base_prefix)
+    (tmp_path / "target/solver-1.dist-info").mkdir(parents=True)
+    (tmp_path / "target/solver-1.dist-info/RECORD").write_text("solver.py,,\n")
+    (tmp_path / "target/solver.py").touch()
+    (tmp_path / "libraries").symlink_to("target")
+    (tmp_path / "helper.py").touch()
+    (tmp_path / "script.py").write_text(
+        "import random, sys, helper, solver\n"
+        "from mesos_actor.features.workers.shell.modules import OwnModules\n"
+        "sys.stdout.buffer.write(OwnModules().archive()[0])\n"
+    )
+    linked = {"PYTHONHOME": str(tmp_path / "python"), "PYTHONPATH": str(tmp_path / "libraries")}
+
+    archive = subprocess.check_output([sys.executable, tmp_path / "script.py"], env=os.environ | linked)
+
+    assert zipfile.ZipFile(io.BytesIO(archive)).namelist() == ["helper.py"]

@@ -202,6 +202,26 @@ def test_running_container_is_adopted_when_its_launcher_was_killed(real: RealBen
 
 
 @pytest.mark.parametrize("is_adopted", [False, True])
+def test_a_repeated_kill_leaves_a_child_its_grace(real: RealBench, make_launch: Launch, is_adopted: bool) -> None:
+    saving = "until [ -e go ]; do sleep 0.01; done; sleep 0.5; touch saved; exit"
+    real.send(make_launch(A, shell(f"(trap '{saving}' TERM; echo ready; while :; do sleep 0.01; done) & wait")))
+    pid = real.expect(ContainerStarted, A).pid
+    real.wait_for_file(real.sandbox(A) / "stdout", "ready")
+    real.send(KillContainer(A, grace_ms=60_000))
+    real.until(lambda: not is_alive(pid))
+    if is_adopted:
+        kill_launcher(real)
+
+    # B ends only after the launcher has read the second kill.
+    real.send(KillContainer(A, grace_ms=50_000), make_launch(B, Command(("false",))))
+    real.expect(ContainerExited, B)
+    (real.sandbox(A) / "go").touch()
+
+    real.expect(ContainerExited, A)
+    assert (real.sandbox(A) / "saved").exists()
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
 @pytest.mark.parametrize("stop_signal", [None, "USR1"])
 def test_a_command_whose_main_thread_has_ended_runs_until_it_is_stopped(
     real: RealBench, make_launch: Launch, is_adopted: bool, stop_signal: str | None

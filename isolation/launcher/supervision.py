@@ -528,8 +528,8 @@ class Watcher:
         """
         was_ended = container.ended
         container.is_end_wanted = True
-        if not container.adopted:  # the end of such a one is for `adoption` to find
-            self._changed[container.id] = container  # its relay now has a deadline
+        if not container.adopted:  # `_settle` cannot see an adopted container's processes, and would end it early
+            self._changed[container.id] = container  # so that `_settle` gives its output relay a deadline
         if container.runner:
             self.on_answers()  # a command that runs already gets its grace period
         self.reap()

@@ -9,12 +9,10 @@ actor requested before it**, in this handler or an earlier one (after etcd's Rea
 storage BEFORE Messages are sent"). So no peer can know something that the actor forgets in a crash.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 import msgspec
 
@@ -99,7 +97,7 @@ class Spawn(msgspec.Struct, frozen=True, gc=False):
     make: Callable[[], ActorLike]
 
 
-Effect = Send | SendAtOnce | SetTimer | CancelTimer | Persist | Stop | Log | WatchLink | Spawn
+type Effect = Send | SendAtOnce | SetTimer | CancelTimer | Persist | Stop | Log | WatchLink | Spawn
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -182,15 +180,14 @@ class ActorLike(Protocol):
     def on_stop(self, ctx: Context) -> None: ...
 
 
-Guard = Callable[[Context, Address, Any], Any]
+type Guard = Callable[[Context, Address, Any], Any]
 """A function that authorizes a message, given `(ctx, sender, message)`. Returns the handler's sender argument: the
 address, or its table entry. None means that the sender is not authorized, and the message was refused or logged.
 """
 Handler = Callable[[Any, Context, Any, Any], None]
-H = TypeVar("H", bound=Handler)
 
 
-def handles(*kinds: type[Message], sender: Sender | None = None) -> Callable[[H], H]:
+def handles[H: Handler](*kinds: type[Message], sender: Sender | None = None) -> Callable[[H], H]:
     """Mark a method `(self, ctx, sender, message)` as the handler of these message classes from this kind of sender.
     All built-in actors specify `sender`; a test actor may omit it to accept any sender."""
 

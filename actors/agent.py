@@ -44,8 +44,6 @@ The agent persists before it acts or reports (actor.py), so its next start can f
 Running tasks do not notice the restart. If the whole host has crashed, they end with an unknown exit status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from itertools import chain

@@ -2,12 +2,11 @@
 the library needs.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from types import CodeType
 from typing import Any
+lazy import difflib
 
 from mesos_actor.protocol.errors import LocalError
 
@@ -78,8 +77,6 @@ def check_callbacks(kind: type, base: type, may_be_async: bool = False) -> None:
 
 
 def _closest(name: str, callbacks: dict[str, str]) -> str:
-    import difflib  # most classes have no such method
-
     close = difflib.get_close_matches(name[2:].lstrip("_").lower(), callbacks, 1, SIMILARITY)
     return callbacks[close[0]] if close else ""
 

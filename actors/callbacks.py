@@ -6,8 +6,6 @@ callback thread. The same objects run on a real cluster and in the simulator, so
 socket; a `CallbackHost` provides what is specific to the environment.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable

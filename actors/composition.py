@@ -11,20 +11,15 @@ An **extension** is a part that a feature adds to the master or the agent, which
 question, they declare a protocol and look for it with `Extensions.find`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
-from typing import Any, Literal, TypeVar, get_args
+from typing import Any, Literal, get_args
 
 from mesos_actor.actors.actor import Context, Guard
 from mesos_actor.protocol.errors import InternalError
 from mesos_actor.protocol.ids import Address
 from mesos_actor.protocol.messages.base import Message, Record
 from mesos_actor.protocol.senders import Sender
-
-M = TypeVar("M", bound=Callable[..., object])
-P = TypeVar("P")
 
 # What a part can listen to. Each comment names the arguments after `ctx`.
 Event = Literal[
@@ -70,7 +65,7 @@ Event = Literal[
 ]
 
 
-def _marker(attribute: str, value: object) -> Callable[[M], M]:
+def _marker[M: Callable[..., object]](attribute: str, value: object) -> Callable[[M], M]:
     def mark(method: M) -> M:
         setattr(method, attribute, value)
         return method
@@ -78,28 +73,28 @@ def _marker(attribute: str, value: object) -> Callable[[M], M]:
     return mark
 
 
-def timer(name: str) -> Callable[[M], M]:
+def timer[M: Callable[..., object]](name: str) -> Callable[[M], M]:
     """Mark a method `(self, ctx, rest)` as the handler of the timer `name` or `name:<rest>`."""
     return _marker("__timer__", name.removesuffix(":"))
 
 
-def after_commit(*commands: type[Message]) -> Callable[[M], M]:
+def after_commit[M: Callable[..., object]](*commands: type[Message]) -> Callable[[M], M]:
     """Mark a method `(self, ctx, operation, committed)` to run when one of these commands is committed."""
     return _marker("__commits__", commands)
 
 
-def after_refusal(*commands: type[Message]) -> Callable[[M], M]:
+def after_refusal[M: Callable[..., object]](*commands: type[Message]) -> Callable[[M], M]:
     """Mark a method `(self, ctx, operation, refused) -> bool` to run when the registry refuses one of these commands.
     It returns False if the requesters must still be notified."""
     return _marker("__refusals__", commands)
 
 
-def recovers(record: type[Record]) -> Callable[[M], M]:
+def recovers[M: Callable[..., object]](record: type[Record]) -> Callable[[M], M]:
     """Mark a method `(self, ctx, record)` that a new leader calls for each registry record of this class."""
     return _marker("__recovers__", record)
 
 
-def on_event(event: Event) -> Callable[[M], M]:
+def on_event[M: Callable[..., object]](event: Event) -> Callable[[M], M]:
     """Mark a method `(self, ctx, *arguments)` as a listener of `event`."""
     return _marker("__event__", event)
 
@@ -132,16 +127,16 @@ class Extensions:
         for part in parts:
             self._by_class |= dict.fromkeys(type(part).__mro__, part)
 
-    def find(self, kind: Callable[..., P]) -> P | None:
+    def find[P](self, kind: Callable[..., P]) -> P | None:
         """Return the part that inherits from this class or protocol, if there is one."""
         return self._by_class.get(kind)
 
-    def find_all(self, kind: Callable[..., P]) -> list[P]:
+    def find_all[P](self, kind: Callable[..., P]) -> list[P]:
         """Return all parts that inherit from this class or protocol."""
         parts: list[Any] = self.parts
         return [part for part in parts if any(base is kind for base in type(part).__mro__)]
 
-    def get(self, kind: type[P]) -> P:
+    def get[P](self, kind: type[P]) -> P:
         """Return the part of this class. Raises InternalError if it has not been added."""
         part = self.find(kind)
         if part is None:

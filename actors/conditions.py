@@ -5,8 +5,6 @@ A port of the agent's process sends ReportCondition to the mailbox `agent`; a pa
 a lost message is harmless. Conditions are not persisted: after a restart, their sources check again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace

@@ -21,16 +21,14 @@ other tasks run. This module only checks that the agent has its attribute; scori
 `mesos-actor` is the host's release, so `mesos-actor>=0.9` is met by 0.10. Regular expressions have RE2's syntax.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING
 
 import msgspec
+lazy import re2
 
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import InvalidInput
@@ -38,9 +36,7 @@ from mesos_actor.protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources import text as resource_text
 from mesos_actor.protocol.resources.bundle import Attribute
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.rows.hosts import HostRow
 
 RELEASE = "mesos-actor"
 """The name under which constraints find a host's release."""
@@ -81,11 +77,10 @@ def matcher(pattern: str) -> Callable[[str], bool]:
         raise InvalidInput(f"pattern longer than {MAX_PATTERN_CHARS} characters")
 
     try:
-        import re2  # most processes never need it
+        options = re2.Options()
     except ModuleNotFoundError:
         return _matcher_without_re2(pattern)
 
-    options = re2.Options()
     options.max_mem = MAX_MEMORY_BYTES
     options.log_errors = False
     options.never_capture = True

@@ -1,7 +1,5 @@
 """A client's list of a service's endpoints, kept up to date from the master's `endpoints` query."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

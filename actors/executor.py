@@ -6,8 +6,6 @@ The driver registers and re-registers, retries updates until the agent has persi
 Source: Mesos docs/executor-http-api.md, src/executor/executor.cpp.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, NamedTuple, Self, cast

@@ -7,8 +7,6 @@
    longer names (features/workers/outdated_executors.py).
 """
 
-from __future__ import annotations
-
 import copy
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable

@@ -11,8 +11,6 @@ At the file's end, a reader sets `ReadFile.wait_ms`, and the agent answers when 
 watches is polled: one outside the sandbox, one on a host of 0.7, or one beyond the host's limits.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from mesos_actor.protocol.backoff import Backoff

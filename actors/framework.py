@@ -38,10 +38,8 @@ an update for each live task. An update is acknowledged only when what `on_updat
 loses no update, but may repeat one, and `on_update` must tolerate duplicates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, ClassVar, NamedTuple, Protocol, Self, TypeVar, cast
+from typing import Any, ClassVar, NamedTuple, Protocol, Self, cast
 
 from mesos_actor.actors.callback_names import check_callbacks, provide, provided
 from mesos_actor.actors.callbacks import Callbacks
@@ -93,8 +91,6 @@ from mesos_actor.protocol.messages.values import (
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation
 from mesos_actor.protocol.task_state import TaskState
-
-T = TypeVar("T")
 
 DEFAULT_REFUSE_S = 5.0
 """How long the rest of an accepted or declined offer is not offered again (Mesos: Filters.refuse_seconds)."""
@@ -734,7 +730,7 @@ def _as_offers(offers: Offer | OfferId | Iterable[Offer | OfferId]) -> tuple[Off
     return tuple(_listed(offers, "offers"))
 
 
-def _listed(items: Iterable[T], parameter: str) -> list[T]:
+def _listed[T](items: Iterable[T], parameter: str) -> list[T]:
     return take_all(items, parameter, error=LocalError)
 
 

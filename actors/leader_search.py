@@ -4,8 +4,6 @@ Pure: random numbers come from the caller. Modelled on Mesos src/sched/sched.cpp
 of a doubling interval, capped).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

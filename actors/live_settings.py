@@ -5,8 +5,6 @@ A part reads a live field from the settings each time, or derives its own values
 limit ends no work.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.actors.actor import Context

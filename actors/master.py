@@ -45,8 +45,6 @@ If the leader's own code fails again and again on one job, the next term leaves 
 (master_parts/state/failures.py).
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import deque
 from collections.abc import Callable, Sequence

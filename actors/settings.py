@@ -3,8 +3,6 @@
 Pure data: `apps/daemon/config.py` loads the values from file, environment and options.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.container_settings import ContainerSettings

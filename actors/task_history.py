@@ -1,7 +1,5 @@
 """Task history: state changes with their times and reasons, in a format that agent and master share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The ports that are listed for a task, and where they lead in its network. Pure."""
 
-from __future__ import annotations
-
 from itertools import chain, islice
 
 from msgspec.structs import replace

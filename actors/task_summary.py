@@ -1,7 +1,5 @@
 """The summary of a task's definition that a master keeps, and that agents report again to a new leader."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.messages.bounds import Variables

@@ -7,8 +7,6 @@ For example, a job is submitted at 10:00. At 10:05 the clock is corrected to 18:
 submitted at 18:00, five minutes ago. If the host has slept for those eight hours instead, the job stays at 10:00.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 MIN_STEP_US = 2_000_000

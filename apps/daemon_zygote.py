@@ -1,7 +1,5 @@
 """The zygote from which tests fork `mesos-actor start`. `simulation/pytest_plugin/forking.py` is its client."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

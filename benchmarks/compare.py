@@ -8,8 +8,6 @@ the median and range of the ratios of the rounds. A ratio above 1 means that thi
 A change is called `better` or `worse` only if it exceeds 3 % and all of at least five rounds agree on its direction.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import site

@@ -1,7 +1,5 @@
 """Measures the processes of a `LocalCluster`, and gives each cluster equal conditions."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

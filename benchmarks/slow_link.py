@@ -1,7 +1,5 @@
 """A link with a delay. Threads of this process carry the packets, because not every kernel has netem."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import queue

@@ -3,8 +3,6 @@
 The page itself holds no directives, so that it can be read in the repository too.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import re

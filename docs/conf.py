@@ -1,7 +1,5 @@
 """Sphinx settings for `scripts/generate/docs`. The source directory is the checkout, so relative links work."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

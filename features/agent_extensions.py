@@ -1,7 +1,5 @@
 """The parts that features add to an agent. The daemon and the simulator use the same list."""
 
-from __future__ import annotations
-
 from mesos_actor.features.curves.sampler import CurveSampler
 from mesos_actor.features.history.accountant import Accountant
 from mesos_actor.features.results.saver import Saver

@@ -1,7 +1,5 @@
 """The parts that features add to a master. The daemon and the simulator use the same list."""
 
-from __future__ import annotations
-
 from mesos_actor.features.history.ended_jobs import EndedJobs
 from mesos_actor.features.history.recorder import Recorder
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs

@@ -1,7 +1,5 @@
 """What the tests of an integration see of the cluster `two_agents` and of this host's processes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

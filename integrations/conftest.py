@@ -1,7 +1,5 @@
 """The real cluster that the tests of an integration share."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

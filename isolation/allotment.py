@@ -1,7 +1,5 @@
 """Finds how much of its host an agent's tasks may use, as limited by CPU affinity, by cgroups, and by a Slurm job."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Mapping

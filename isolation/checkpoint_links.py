@@ -4,8 +4,6 @@ sandbox.
 The link in the sandbox cannot say that, because the task may replace the link. So the agent keeps a note of its own.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -47,7 +45,7 @@ def find_link(sandbox: str) -> CheckpointLink | None:
     """Return the sandbox's checkpoint folder; None if the sandbox has none, or the folder has left this host."""
     try:
         text = os.readlink(_note_of(sandbox))  # noqa: PTH115 - once for every read
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
     name, _, below = text.partition("/")

@@ -6,11 +6,10 @@ containerizer, skipping `process` when the command has a container. On an agent 
 containerizers, and the replies are merged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import Any, cast
+lazy from importlib import metadata
 
 from mesos_actor.isolation.containerizer import Containerizer, ContainerizerConfig
 from mesos_actor.isolation.pipeline.exit_reports import NOT_KNOWN, ExitReporter
@@ -35,16 +34,19 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.protocol.validation.container import DOCKER, LINUX
+lazy from mesos_actor.isolation.docker.containerizer import DockerContainerizer
+lazy from mesos_actor.isolation.docker.engine import EngineError, open_engine
+lazy from mesos_actor.isolation.docker.relay import RELAYS_DIRECTORY
+lazy from mesos_actor.isolation.images.registry import RegistryOptions
+lazy from mesos_actor.isolation.linux import LinuxContainerizer, container_isolators
+lazy from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 
 GROUP = "mesos_actor.containerizers"
 """The group of entry points under which other packages install containerizers."""
-Make = Callable[[ContainerizerConfig], Containerizer]
+type Make = Callable[[ContainerizerConfig], Containerizer]
 
 
 def _process(config: ContainerizerConfig) -> Containerizer:
-    from mesos_actor.isolation.linux import container_isolators
-    from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
-
     return ProcessContainerizer(
         config.work_dir,
         config.executor_environment,
@@ -58,8 +60,6 @@ def _process(config: ContainerizerConfig) -> Containerizer:
 
 
 def _linux(config: ContainerizerConfig) -> Containerizer:
-    from mesos_actor.isolation.linux import LinuxContainerizer
-
     return LinuxContainerizer(config)
 
 
@@ -67,11 +67,6 @@ def _docker(config: ContainerizerConfig) -> Containerizer:
     """Build the containerizer for Docker Engine. Raises ConfigError if no engine responds, unless this agent has used
     one before. That is an outage, and the agent's other tasks must not be lost for it.
     """
-    from mesos_actor.isolation.docker.containerizer import DockerContainerizer
-    from mesos_actor.isolation.docker.engine import EngineError, open_engine
-    from mesos_actor.isolation.docker.relay import RELAYS_DIRECTORY
-    from mesos_actor.isolation.images.registry import RegistryOptions
-
     try:
         with closing(open_engine()) as engine:
             engine.ping()
@@ -106,8 +101,6 @@ def find(name: str) -> Make:
     """The factory of the named built-in or installed containerizer. Raises ConfigError."""
     if name in BUILT_IN:
         return BUILT_IN[name]
-    from importlib import metadata  # 1.7 MiB, with the email and zipfile packages
-
     installed = {point.name: point for point in metadata.entry_points(group=GROUP)}
     point = installed.get(name)
     if point is None:

@@ -29,8 +29,6 @@ Nothing blocks the loop. Third parties add a containerizer with an entry point i
 Mesos: src/slave/containerizer/containerizer.hpp.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol

@@ -5,8 +5,6 @@ A task cannot change its curve, and copies of its sandbox do not include it. The
 power cut has damaged counts as none.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable
@@ -26,7 +24,7 @@ _DECODER = msgspec.json.Decoder(Curve)
 def _decode(data: bytes) -> Curve | None:
     try:
         return _DECODER.decode(data)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         return None
 
 

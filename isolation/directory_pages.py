@@ -1,7 +1,5 @@
 """Paginates directory listings: cuts the sorted names into pages, and scans the directory once for all pages."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading
@@ -13,7 +11,7 @@ MAX_NAMES = 1_000_000
 together.
 """
 
-_Key = tuple[int, int]
+type _Key = tuple[int, int]
 
 
 class DirectoryPages:

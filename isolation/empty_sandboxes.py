@@ -4,8 +4,6 @@ A tombstone tells readers that the task printed nothing, which they could not te
 So a tombstone is on disk before its sandbox goes. The sandboxes that are removed together share that sync.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -8,8 +8,6 @@ GB, or half if below 10 GB; ports 31000 to 32000. A failed measurement gives a w
 Unlike in Mesos, an agent in a container, a systemd slice or a Slurm job offers only its allotment.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Mapping, Sequence

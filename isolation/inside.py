@@ -11,19 +11,14 @@ escapes, ELOOP for a forbidden symlink. Source: openat2(2).
 not recurse, holds only two descriptors, and follows no link.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from mesos_actor.runtime.system import syscalls as linux_calls
-
-if TYPE_CHECKING:
-    from pathlib import Path  # the supervisor of each exec session imports this module
 
 NO_LINKS = linux_calls.RESOLVE_BENEATH | linux_calls.RESOLVE_NO_SYMLINKS
 """The resolve flags for unpacking archives and layers: follow no symlinks."""

@@ -4,8 +4,6 @@ Each agent has its own cgroup tree, identified by its work directory. Agents on 
 containers, and a restarted agent cleans up the leftovers of its previous run.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Sequence

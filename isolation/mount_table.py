@@ -2,8 +2,6 @@
 imports this.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 MOUNTINFO = "/proc/self/mountinfo"

@@ -5,8 +5,6 @@ A socket stays in the network namespace in which it was created, so only one thr
 resolved on the host, whose resolver may listen on its loopback.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Callable, Iterator

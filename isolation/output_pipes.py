@@ -4,8 +4,6 @@ A command that opens /dev/stderr for writing would empty a file, and cannot empt
 that waits for the command anyway, and copies meanwhile. Other tasks get a relay (launcher/output_relay.py).
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Container

@@ -6,8 +6,6 @@ Of a task with a workdir, a path means the file in its working directory, or els
 Deletions run on one thread (retention/).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib
@@ -282,7 +280,7 @@ def _read_warnings(sandbox: str) -> bytes:
 def _read_note(sandbox: str, name: str) -> bytes:
     try:
         return _read_file(sandbox, name, 0, MAX_NOTE_BYTES).data
-    except (OSError, ReadError):  # most tasks have no note
+    except OSError, ReadError:  # most tasks have no note
         return b""
 
 
@@ -422,7 +420,7 @@ class FileSandbox:
         try:
             with _opened(sandbox, message.path, os.O_PATH) as file:
                 return self._changes.watch(file, FileChanged(message.container_id, message.path))
-        except (OSError, ValueError):  # the read says what is wrong
+        except OSError, ValueError:  # the read says what is wrong
             return False
 
     def _read_curve(self, sandbox: str, message: ReadFile) -> FileData:

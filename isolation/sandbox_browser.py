@@ -1,7 +1,5 @@
 """The port `files`: lists directories and reads files of sandboxes for the agent's HTTP API, on a thread."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping
 from pathlib import Path
@@ -34,9 +32,9 @@ def inspect_path(work_dir: Path, question: InspectPath) -> PathContents:
         except NotADirectoryError:
             piece = read_piece(sandbox, question.path, question.offset_bytes, question.length_bytes)
             return PathContents(question.exchange, "file", piece.offset_bytes, piece.size_bytes, piece.data)
-    except (InvalidInput, FileNotFoundError):
+    except InvalidInput, FileNotFoundError:
         return PathContents(question.exchange, "missing")
-    except (OSError, ReadError, ValueError, OverflowError):
+    except OSError, ReadError, ValueError, OverflowError:
         return PathContents(question.exchange, "inaccessible")
 
 

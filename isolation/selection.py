@@ -5,8 +5,6 @@ because users would otherwise rely on unenforced limits. A one-host cluster and 
 `process`, and warn.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Sequence
 from pathlib import Path

@@ -2,8 +2,6 @@
 launcher imports this.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

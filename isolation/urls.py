@@ -3,8 +3,6 @@
 Source: Go's `httpproxy` package, through which Docker reads `http_proxy`, `https_proxy` and `no_proxy`.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import http.client
@@ -41,7 +39,7 @@ _MALFORMED = "the URL, or the one to which the server redirects, is malformed"
 _REFUSED_TUNNEL = re.compile(r"Tunnel connection failed: (403|407)").search
 
 IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
-CheckPeer = Callable[[IpAddress, int], None]
+type CheckPeer = Callable[[IpAddress, int], None]
 """A function that gets the address and port of a new connection, before anything is sent. Raises UrlError to refuse
 them.
 """
@@ -238,7 +236,7 @@ def _refuse_metadata_service(host: str) -> None:
     """Raise UrlError if `host` is such an address, in any notation. Names are not resolved."""
     try:
         address = ipaddress.ip_address(host if ":" in host else socket.inet_aton(host))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return
     if is_metadata_service(address):
         raise UrlError(f"{host} is a cloud's metadata service, which no download or pull may ask")
@@ -251,7 +249,7 @@ def _checked(connected: socket.socket, check_peer: CheckPeer | None = None) -> s
         _refuse_metadata_service(host)
         if check_peer is not None:
             check_peer(getattr(address, "ipv4_mapped", None) or address, port)
-    except (UrlError, OSError):
+    except UrlError, OSError:
         connected.close()
         raise
     return connected

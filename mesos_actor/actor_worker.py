@@ -3,11 +3,9 @@ module: masters of other releases use its name in the commands that agents run.
 """
 
 from mesos_actor.features.workers.shell.bootstrap import enter
+lazy from mesos_actor.features.user_actors.shell.worker import main
 
 if __name__ == "__main__":
     enter("mesos_actor.actor_worker")
-
-    # Only now, because `enter` may execute another interpreter.
-    from mesos_actor.features.user_actors.shell.worker import main
 
     main()

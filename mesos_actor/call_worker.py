@@ -6,6 +6,7 @@ from pathlib import Path
 
 from mesos_actor.features.calls.shell.begun_file import create_begun_file
 from mesos_actor.features.workers.shell.bootstrap import enter
+lazy from mesos_actor.features.calls.shell.worker import main
 
 if __name__ == "__main__":
     enter("mesos_actor.call_worker")
@@ -13,8 +14,5 @@ if __name__ == "__main__":
     # The import below fails if an upgrade replaces the files meanwhile. The submitter then gives the calls to a new
     # worker, but only if it can see that none has begun.
     create_begun_file(Path.cwd(), slots=0)
-
-    # Only now, because `enter` may execute another interpreter.
-    from mesos_actor.features.calls.shell.worker import main
 
     main()

@@ -4,11 +4,12 @@ a node. Do not rename this module or its functions: installed commands and other
 
 import sys
 
+lazy from mesos_actor.apps.resident import front
+lazy from mesos_actor.features.slurm.shell.main import main as run_here
+
 
 def hand_over() -> None:
     """Let the resident background process run the command, and exit. Returns if there is none. Works without `site`."""
-    from mesos_actor.apps.resident import front
-
     front.hand_over("slurm")
 
 
@@ -16,8 +17,6 @@ def main() -> None:
     """Run the command that the first argument names, and exit."""
     if not sys.flags.no_site:  # the files of `slurm install` start without it, and have tried already
         hand_over()
-
-    from mesos_actor.features.slurm.shell.main import main as run_here
 
     run_here()
 

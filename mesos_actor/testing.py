@@ -11,116 +11,57 @@
 `mesos_actor.simulation.world.world` for simulating other actors.
 """
 
-from __future__ import annotations
+# The lazy imports need ZeroMQ, users' actors or hypothesis.
+from mesos_actor.protocol.messages.containers import LaunchContainer as LaunchContainer
+from mesos_actor.raft.node_settings import NodeSettings as NodeSettings
+from mesos_actor.raft.pysyncobj_core import Timing as Timing
+from mesos_actor.simulation.any_cluster import AnyCluster as AnyCluster
+from mesos_actor.simulation.any_cluster import AnyMember as AnyMember
+from mesos_actor.simulation.any_cluster import AnyScheduler as AnyScheduler
+from mesos_actor.simulation.build import cluster as cluster
+from mesos_actor.simulation.checks.base import ClusterInvariant as ClusterInvariant
+from mesos_actor.simulation.checks.base import Watch as Watch
+from mesos_actor.simulation.cluster import workload as workload
+from mesos_actor.simulation.cluster.agents import SimAgent as SimAgent
+from mesos_actor.simulation.cluster.cluster import BrokenPromise as BrokenPromise
+from mesos_actor.simulation.cluster.cluster import SimCluster as SimCluster
+from mesos_actor.simulation.cluster.fault_builder import Faults as Faults
+from mesos_actor.simulation.cluster.frameworks import SimFramework as SimFramework
+from mesos_actor.simulation.cluster.masters import SimMaster as SimMaster
+from mesos_actor.simulation.cluster.play import Play as Play
+from mesos_actor.simulation.harness.authors import ExecutorHarness as ExecutorHarness
+from mesos_actor.simulation.harness.authors import FrameworkHarness as FrameworkHarness
+from mesos_actor.simulation.harness.base import Harness as Harness
+from mesos_actor.simulation.harness.daemons import AgentHarness as AgentHarness
+from mesos_actor.simulation.harness.daemons import MasterHarness as MasterHarness
+from mesos_actor.simulation.judge.promises import Breach as Breach
+from mesos_actor.simulation.judge.promises import Promise as Promise
+from mesos_actor.simulation.judge.record import Process as Process
+from mesos_actor.simulation.world import faults as faults
+from mesos_actor.simulation.world.commands import Run as Run
+from mesos_actor.simulation.world.commands import run_of as run_of
+from mesos_actor.simulation.world.faults import Fate as Fate
+from mesos_actor.simulation.world.faults import Key as Key
+from mesos_actor.simulation.world.faults import RandomFaults as RandomFaults
+from mesos_actor.simulation.world.guards import NondeterminismError as NondeterminismError
+from mesos_actor.simulation.world.guards import unguarded as unguarded
+from mesos_actor.simulation.world.host import Host as Host
+from mesos_actor.simulation.world.kernel import ActorFailed as ActorFailed
+from mesos_actor.simulation.world.kernel import WorldSettings as WorldSettings
+from mesos_actor.simulation.world.network import NetworkSettings as NetworkSettings
+from mesos_actor.simulation.world.plan import Chances as Chances
+from mesos_actor.simulation.world.plan import Plan as Plan
+from mesos_actor.simulation.world.trace import Event as Event
+from mesos_actor.simulation.world.world import Invariant as Invariant
+from mesos_actor.simulation.world.world import InvariantViolation as InvariantViolation
+from mesos_actor.simulation.world.world import NotReached as NotReached
+from mesos_actor.simulation.world.world import World as World
+lazy from mesos_actor.simulation.cluster.user_actors import SimProgram as SimProgram
+lazy from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster as LocalCluster
+lazy from mesos_actor.simulation.pytest_plugin.local_cluster import LocalMember as LocalMember
+lazy from mesos_actor.simulation.runs.strategies import SIM_SETTINGS as SIM_SETTINGS
+lazy from mesos_actor.simulation.runs.strategies import ClusterMachine as ClusterMachine
+lazy from mesos_actor.simulation.runs.strategies import fault_plans as fault_plans
+lazy from mesos_actor.simulation.runs.strategies import workloads as workloads
 
-from typing import TYPE_CHECKING, Any
-
-from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.raft.node_settings import NodeSettings
-from mesos_actor.raft.pysyncobj_core import Timing
-from mesos_actor.simulation.any_cluster import AnyCluster, AnyMember, AnyScheduler
-from mesos_actor.simulation.build import cluster
-from mesos_actor.simulation.checks.base import ClusterInvariant, Watch
-from mesos_actor.simulation.cluster import workload
-from mesos_actor.simulation.cluster.agents import SimAgent
-from mesos_actor.simulation.cluster.cluster import BrokenPromise, SimCluster
-from mesos_actor.simulation.cluster.fault_builder import Faults
-from mesos_actor.simulation.cluster.frameworks import SimFramework
-from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.cluster.play import Play
-from mesos_actor.simulation.harness.authors import ExecutorHarness, FrameworkHarness
-from mesos_actor.simulation.harness.base import Harness
-from mesos_actor.simulation.harness.daemons import AgentHarness, MasterHarness
-from mesos_actor.simulation.judge.promises import Breach, Promise
-from mesos_actor.simulation.judge.record import Process
-from mesos_actor.simulation.world import faults
-from mesos_actor.simulation.world.commands import Run, run_of
-from mesos_actor.simulation.world.faults import Fate, Key, RandomFaults
-from mesos_actor.simulation.world.guards import NondeterminismError, unguarded
-from mesos_actor.simulation.world.host import Host
-from mesos_actor.simulation.world.kernel import ActorFailed, WorldSettings
-from mesos_actor.simulation.world.network import NetworkSettings
-from mesos_actor.simulation.world.plan import Chances, Plan
-from mesos_actor.simulation.world.trace import Event
-from mesos_actor.simulation.world.world import Invariant, InvariantViolation, NotReached, World
-
-if TYPE_CHECKING:
-    from mesos_actor.simulation.cluster.user_actors import SimProgram
-    from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster, LocalMember
-    from mesos_actor.simulation.runs.strategies import SIM_SETTINGS, ClusterMachine, fault_plans, workloads
-
-_LATER = {
-    "SimProgram": "mesos_actor.simulation.cluster.user_actors",
-    "LocalCluster": "mesos_actor.simulation.pytest_plugin.local_cluster",
-    "LocalMember": "mesos_actor.simulation.pytest_plugin.local_cluster",
-    **dict.fromkeys(
-        ("SIM_SETTINGS", "ClusterMachine", "fault_plans", "workloads"), "mesos_actor.simulation.runs.strategies"
-    ),
-}
-"""The names that are imported on first use: `LocalCluster` needs ZeroMQ, `SimProgram` users' actors, and the strategies
-hypothesis.
-"""
-
-
-def __getattr__(name: str) -> Any:
-    home = _LATER.get(name)
-    if home is None:
-        raise AttributeError(f"module 'mesos_actor.testing' has no attribute {name!r}")
-    import importlib
-
-    return getattr(importlib.import_module(home), name)
-
-
-__all__ = [
-    "SIM_SETTINGS",
-    "ActorFailed",
-    "AgentHarness",
-    "AnyCluster",
-    "AnyMember",
-    "AnyScheduler",
-    "Breach",
-    "BrokenPromise",
-    "Chances",
-    "ClusterInvariant",
-    "ClusterMachine",
-    "Event",
-    "ExecutorHarness",
-    "Fate",
-    "Faults",
-    "FrameworkHarness",
-    "Harness",
-    "Host",
-    "Invariant",
-    "InvariantViolation",
-    "Key",
-    "LaunchContainer",
-    "LocalCluster",
-    "LocalMember",
-    "MasterHarness",
-    "NetworkSettings",
-    "NodeSettings",
-    "NondeterminismError",
-    "NotReached",
-    "Plan",
-    "Play",
-    "Process",
-    "Promise",
-    "RandomFaults",
-    "Run",
-    "SimAgent",
-    "SimCluster",
-    "SimFramework",
-    "SimMaster",
-    "SimProgram",
-    "Timing",
-    "Watch",
-    "World",
-    "WorldSettings",
-    "cluster",
-    "fault_plans",
-    "faults",
-    "run_of",
-    "unguarded",
-    "workload",
-    "workloads",
-]
+__all__ = [*sorted(name for name in globals() if name[0] != "_")]  # noqa: PLE0604  # pyright: ignore

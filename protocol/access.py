@@ -11,8 +11,6 @@ A principal may also be a job's credential that is limited to one role (job_keys
 Holders of the cluster's key may do everything. docs/operate/teams.md describes the table for operators.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -9,11 +9,8 @@ The two last messages only abbreviate the updates and acknowledgements that this
 not a quick success, and every repetition, is an ordinary `Update`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -23,9 +20,7 @@ from mesos_actor.protocol.messages.scheduler import AcknowledgeArray, ArrayFinis
 from mesos_actor.protocol.messages.values import ArrayName, InstanceEnd, Launch, OutputFile, Status, Task
 from mesos_actor.protocol.resources.ranges import Ranges, canonical
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.agents import RunTasks
+lazy from mesos_actor.protocol.messages.agents import RunTasks
 
 SUCCESS = "Command exited with status 0"
 """The status message of a command that has exited with status 0."""

@@ -1,7 +1,5 @@
 """The audit log's rules: the text of a request, and which lines are kept."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Collection, Iterable
 from operator import attrgetter

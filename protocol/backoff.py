@@ -4,17 +4,10 @@
 and adds jitter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
-Time = TypeVar("Time", int, float)
-"""Whole microseconds or seconds, in the unit of the `first` and `longest` arguments."""
 
 
-class Backoff(Generic[Time]):
+class Backoff[Time: (int, float)]:
     """An exponential back-off: delays that double from `first` to `longest`. `failures` skips that many
     initial delays.
     """
@@ -38,7 +31,7 @@ class Backoff(Generic[Time]):
         self.wait = self.first
 
 
-class Repeats(Generic[K]):
+class Repeats[K: Hashable]:
     """A table of unanswered requests, each with an exponential back-off for its retries. The caller limits the number
     of keys.
     """

@@ -1,7 +1,5 @@
 """Numeric settings of containerizers and isolators, with defaults. Pure data, loaded like AgentSettings."""
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -1,7 +1,5 @@
 """A task's curve: a downsampled time series of its memory, CPU and GPU use and its output size, over its whole life."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

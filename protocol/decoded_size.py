@@ -4,8 +4,6 @@ The encoded size is not enough: many short strings take twenty times as much. Lo
 Python call for each item, because a message may have a million.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from operator import attrgetter
 from typing import Any

@@ -6,8 +6,6 @@ to each read of the stream, and so the masters save it too. Only a client opens 
 (runtime/clients/direct_output.py).
 """
 
-from __future__ import annotations
-
 import re
 
 from mesos_actor.protocol.messages.values import DirectOutput

@@ -1,7 +1,5 @@
 """Parses durations, wherever people write them: `90`, `500ms`, `1m30s`, `1:00:00`, and Slurm's `1-00:00:00`. Pure."""
 
-from __future__ import annotations
-
 import math
 import re
 from decimal import Decimal

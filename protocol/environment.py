@@ -4,11 +4,7 @@ The agent and its containerizer set them; executors, command tasks and `run_exec
 same as in Mesos keep their `MESOS_` names (Mesos: docs/executor-http-api.md).
 """
 
-from __future__ import annotations
-
-TYPE_CHECKING = False  # each rank of a gang imports this module, and would need `typing` for nothing else
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.values import Command, TaskLimits
+lazy from mesos_actor.protocol.messages.values import Command, TaskLimits
 
 AGENT_ADDRESS = "MESOS_ACTOR_AGENT"
 """The variable with the mailbox of the agent that launched the process: `tcp://host:port/agent`. Executors only."""

@@ -18,8 +18,6 @@
 `x` marks a base that is never raised itself. A test compares this drawing with the classes.
 """
 
-from __future__ import annotations
-
 LEASE_LOST = "the host lost touch with the leader during the launch, so the task may have moved; nothing was started"
 """The message of a launch that was dropped because its lease was over. Schedulers recognise that end by this text."""
 

@@ -2,8 +2,6 @@
 for the others.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 

@@ -5,8 +5,6 @@ A fetch may take any time while it advances. After a temporary error it is repea
 `fetcher_stall_timeout`. Any other error, such as a missing file or a wrong digest, fails the fetch at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -15,8 +15,6 @@ sends the requests and reads the clock. The rules:
 5. A loss says that the link may have changed, so the window starts again at its smallest.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable
 

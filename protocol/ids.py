@@ -21,11 +21,14 @@ place of the leader's, because ours survive the leader.
 """
 
 # pyright: reportRedeclaration=false, reportInvalidTypeForm=false
-from __future__ import annotations
-
+# ruff: noqa: UP040 - an alias that `type` makes cannot be called
 import re
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, NewType, TypeAlias
+from typing import (
+    TYPE_CHECKING,  # noqa: TID251 - see MYPY
+    NewType,
+    TypeAlias,
+)
 
 ClusterId = NewType("ClusterId", str)
 MasterId = NewType("MasterId", str)

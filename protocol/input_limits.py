@@ -1,14 +1,9 @@
 """Bounds for the iterables and nested values that a user's program hands over, checked before those are expanded."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from itertools import islice
-from typing import TypeVar
 
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
-
-T = TypeVar("T")
 
 MAX_ITEMS = 1_000_000
 """The most items of an iterable whose kind has no lower limit. It is also the most instances of a batch."""
@@ -16,7 +11,7 @@ MAX_NESTING = 32
 """The most levels of tables and lists in a definition. Valid ones have fewer than ten."""
 
 
-def take_all(
+def take_all[T](
     items: Iterable[T], parameter: str, limit: int = MAX_ITEMS, error: type[MesosActorError] = InvalidInput
 ) -> list[T]:
     """Return the items. Raises `error` if there are more than `limit`, after taking only one more."""

@@ -7,8 +7,6 @@ Whoever shares the task's Unix user may get at the key, so the key must give not
     ann             what a master or an agent makes of that, for a message that concerns only `ads` and the roles below
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from mesos_actor.protocol.ids import Principal

@@ -3,8 +3,6 @@
 An invitation is a key too. Its holder connects as `invited:ID`, and may only ask to register a key of its own.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 

@@ -4,8 +4,6 @@ Any client can set any label to any text. So admission refuses a value of the wr
 only from `number_in`. An earlier release may have stored such a value: it counts as absent, and `status` names the job.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Detects whether a work directory is the original or a copy that is used elsewhere."""
 
-from __future__ import annotations
-
 from msgspec.structs import asdict, replace
 
 from mesos_actor.protocol.messages.records import Location

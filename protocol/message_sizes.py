@@ -1,7 +1,5 @@
 """Size limits of messages. They are checked first, so a call that cannot be sent has no effect."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.errors import LocalError

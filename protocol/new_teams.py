@@ -1,7 +1,5 @@
 """The rules of teams that are created with an invitation, or for the users of a cluster that had no access table."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Ownership rules: which principals may act on an owner's behalf."""
 
-from __future__ import annotations
-
 import random
 from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 

@@ -8,8 +8,6 @@ with the batch. Those of other jobs begin with `LASTING_PREFIX`, and stay while 
 versions of a service, the runs of a cron job and a program's detached actors still need them, and no label names them.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 

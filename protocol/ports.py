@@ -17,8 +17,6 @@ If a port raises, the current message is lost and the traceback is logged. The p
 is external. Only a StorageError terminates the process: effects that depend on the failed write must stay invisible.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any, Protocol, runtime_checkable

@@ -2,8 +2,6 @@
 set them too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from mesos_actor.protocol.labels import NICE_LABEL, NUMBERS, PREEMPTIBLE_LABEL, PRIORITY_LABEL, number_in

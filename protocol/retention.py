@@ -15,8 +15,6 @@ A busy host must not live at the brim, where one large checkpoint fails before s
 also keep some **headroom** free, but only with sandboxes of HEADROOM_MIN_AGE_S.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple

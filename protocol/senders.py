@@ -1,7 +1,5 @@
 """Kinds of senders. Every actor handler and every port declares which kind may send each message."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Batched reads of small files in one request and answer, both at an agent and among the masters' saved results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

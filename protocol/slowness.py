@@ -7,15 +7,11 @@ those of its peers 2 to 30 ms: 350 is over 100, and over four times 30. Had the 
 slow. Since the best is compared with the worst, it does not matter who notices a common slowdown first.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Container, Mapping
-from typing import TypeVar
 
 from mesos_actor.protocol.messages.timings import Timings
 
-K = TypeVar("K")
 SLOW_FACTOR = 4
 """The multiple of its peers' time at which a host counts as slow."""
 RECOVERED_FACTOR = 2
@@ -40,7 +36,7 @@ class TimingWindow:
         self.timings = Timings(min(samples_us) if is_full else 0, max(samples_us))
 
 
-def find_slow(timings: Mapping[K, Timings], were_slow: Container[K], limit_us: int) -> list[K]:
+def find_slow[K](timings: Mapping[K, Timings], were_slow: Container[K], limit_us: int) -> list[K]:
     """Return the hosts that are slow now. No time below `limit_us` is slow, and neither is a host without peers.
 
     Args:

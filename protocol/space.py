@@ -1,7 +1,5 @@
 """Decides whether something of a known size fits, before its first byte is written."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.resources.text import size_text
 
 UNLIMITED_BYTES = 1 << 62

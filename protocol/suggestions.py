@@ -5,8 +5,6 @@ number where you can, since a name means the reader's own job first. The client 
 that choose its cluster; see runtime/chosen_cluster.py.
 """
 
-from __future__ import annotations
-
 import re
 
 from mesos_actor.protocol.ids import id_number, qualified_name

@@ -5,8 +5,6 @@ Source: Mesos include/mesos/mesos.proto `TaskState`, src/master/master.cpp `upda
 partition-aware states only.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Literal, get_args
 

@@ -4,8 +4,6 @@ A new team's account has a prefix that no person or program uses, so naming a te
 not list such an account: its id follows from its name, and so is the same on all hosts.
 """
 
-from __future__ import annotations
-
 import zlib
 
 ACCOUNT_PREFIX = "mesos-team-"

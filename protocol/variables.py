@@ -2,8 +2,6 @@
 Pure.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -12,6 +10,7 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Command, Task
+lazy from mesos_actor.protocol.suggestions import command
 
 VARIABLE = re.compile(r'\{\{ *("\{\{"|"\$"|copy|(?:port|host|service)\.[^{}]{0,300}?) *+\}\}')
 """The pattern of a placeholder in a command. Other text in braces is not ours: `{}`, `awk '{print}'`, `{{.Name}}`."""
@@ -54,8 +53,6 @@ def value_of(name: str, facts: Mapping[str, Any]) -> str:
         endpoint = facts["service"][found[1]]
         (key, _, port) = found[2].partition(".")
         if (value := endpoint["ports"].get(port) if port else endpoint.get(key)) is None:
-            from mesos_actor.protocol.suggestions import command
-
             raise InvalidInput(f"{{{{ {name} }}}}: {found[1]} has no such port; see: {command('endpoints', found[1])}")
         return str(value)
     if kind != "service" and (value := facts[kind].get(key.replace("-", "_"))) is not None:

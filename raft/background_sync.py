@@ -4,8 +4,6 @@ Nothing else touches the replica meanwhile: its messages wait here, and its time
 the same as a blocking sync, so the order of its steps (node.py) is unchanged.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from functools import partial
@@ -28,8 +26,8 @@ the leader for longer than an election takes while its replica cannot learn of o
 MAX_WAITING = 10_000
 """The most messages that queue for the replica during a background sync. Then the whole process waits for the sync."""
 
-Action = Callable[[], object]
-Background = Callable[[Action, Action], Action]
+type Action = Callable[[], object]
+type Background = Callable[[Action, Action], Action]
 """`(work, on_done)`: starts `work`, and calls `on_done` on the loop when it has ended. Returns a function that waits
 for that end, and raises what `work` raised."""
 

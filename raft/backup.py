@@ -12,8 +12,6 @@ are ignored by an older one, as everywhere (protocol/messages/base.py); a record
 `version`, is refused, never guessed at.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import Counter

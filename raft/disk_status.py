@@ -1,7 +1,5 @@
 """Handles a full disk on a replica: new work is refused, and failed writes are retried."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -9,8 +9,6 @@ Network file systems, thin volumes and some quotas report it only at the sync. E
 sync is then truncated and must be appended again, so that nothing depends on data that is only in the page cache.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

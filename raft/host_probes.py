@@ -4,8 +4,6 @@ long a handler or a sync takes.
 A probe can only lengthen a timeout. So where probes fail, as behind a relay, the ordinary timeouts hold.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial
@@ -17,7 +15,7 @@ PROBE_US = 100_000
 VALID_US = 500_000
 """How long the result of a probe stays valid."""
 
-Connect = Callable[[str], Callable[[], bool]]
+type Connect = Callable[[str], Callable[[], bool]]
 """Begins to connect to a master's `host:port`, without blocking. Returns a function that closes the connection, and
 says whether it was accepted. Only the two kernels take part in between, so a stall of our process changes nothing."""
 

@@ -1,8 +1,6 @@
 """The leader's side of a replica: replication, linearizable reads, leadership transfer, and admission of replacement
 disks. All of this state is discarded when the term ends."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from mesos_actor.protocol.ids import OperationId, Term

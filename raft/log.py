@@ -12,8 +12,6 @@ Nothing is durable until `sync`; call it before sending a message or reply. The 
 `Journal` also implements pysyncobj's journal interface, with pysyncobj's method names.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

@@ -4,8 +4,6 @@ The operator repeats the request, and each repeat takes the change one step furt
 any more is never made, and the next leader goes on with one whose leader has gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol
 

@@ -22,8 +22,6 @@ old} elect a leader without it.) For the same reason, a leader appends an entry 
 all earlier ones, and an entry of its own term.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

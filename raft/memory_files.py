@@ -3,8 +3,6 @@
 For the simulator and tests. It gives the guarantees of `files.Files` and no others.
 """
 
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Callable, Collection, Mapping

@@ -8,8 +8,6 @@ A turn that leaves nothing to do puts the replica at rest. From then on, until s
 a turn only checks the timeouts and sends.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Generator, Mapping
 from functools import lru_cache

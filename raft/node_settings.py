@@ -1,7 +1,5 @@
 """Settings of a registry replica."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import msgspec

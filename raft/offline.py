@@ -1,7 +1,5 @@
 """Offline access to a replica's directory: export the surviving data, or create a directory from a backup."""
 
-from __future__ import annotations
-
 import secrets
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Opens a replica's directory: creates a new one, loads the existing one, or fails if the intent is ambiguous."""
 
-from __future__ import annotations
-
 import random
 from typing import Literal
 

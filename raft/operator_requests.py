@@ -1,7 +1,5 @@
 """Serves operator requests to a replica: status, transfers, changes of masters, and reading the registry."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Tracks a follower's replication progress on the leader, and builds the next message for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec import Struct, field

@@ -10,8 +10,6 @@ We load a private copy of the module and replace its clock and poller there, so 
 program are not affected.
 """
 
-from __future__ import annotations
-
 import hashlib
 import importlib.util
 import math
@@ -40,7 +38,7 @@ PINNED_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe
 """The hash of pysyncobj/syncobj.py."""
 _OWN_NAME = "pysyncobj._mesos_actor_engine"
 
-State = Literal["follower", "candidate", "leader"]
+type State = Literal["follower", "candidate", "leader"]
 _STATES: tuple[State, ...] = ("follower", "candidate", "leader")
 _LEADER = _STATES.index("leader")
 

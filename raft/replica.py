@@ -12,8 +12,6 @@ fixed here: R1 R3 L1 `_on_append`, R7 R10 `_on_chunk` and `_restore`, R12 `submi
 every answer, L3 refusals carry the term, L7 `_on_vote`.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import zlib

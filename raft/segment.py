@@ -13,8 +13,6 @@ torn write if their batch began before it and a zeroed sector lies in between; n
 Anything else is corruption.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib
@@ -27,7 +25,7 @@ from mesos_actor.protocol.errors import LocalError, StorageError
 from mesos_actor.raft.files import SECTOR_BYTES
 from mesos_actor.runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
 
-Entry = tuple[bytes, int, int]
+type Entry = tuple[bytes, int, int]
 """A log entry: `(command, index, term)`."""
 
 FORMAT_VERSION = 2

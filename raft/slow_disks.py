@@ -2,8 +2,6 @@
 if another master's disk is much quicker than its own.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Snapshot files are written atomically and never modified, so a crash cannot leav
 therefore reported as a disk fault.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import zlib

@@ -8,8 +8,6 @@ A repeated proposal is applied once: its outcome is remembered by client and num
 section 8). A proposal whose term differs from its entry's came from a deposed leader and is refused.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Literal, NamedTuple

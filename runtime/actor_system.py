@@ -12,8 +12,6 @@ persistence and timers. The guarantees for actors are therefore defined once, he
 - All actors of the process are notified of a lost link, in start order.
 """
 
-from __future__ import annotations
-
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
@@ -45,7 +43,7 @@ from mesos_actor.protocol.senders import UserBacklog
 from mesos_actor.runtime.supervisor import RestartType, Supervisor
 
 Factory = Callable[[], ActorLike]
-Write = tuple[str, str, Record | None]
+type Write = tuple[str, str, Record | None]
 
 
 class Spec(msgspec.Struct, frozen=True):

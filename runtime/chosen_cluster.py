@@ -5,8 +5,6 @@ schedulers and agents word such suggestions too, and cannot know how a client ha
 own options to each command in the text that it shows.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

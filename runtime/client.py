@@ -4,8 +4,6 @@
 this module, so it leaves asyncio, the runtime and most messages to those that need them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math
@@ -14,7 +12,7 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Literal, overload
+from typing import Any, Literal, overload
 
 import msgspec
 from msgspec.structs import replace
@@ -44,22 +42,22 @@ from mesos_actor.runtime.progress import activity, tell_once, tell_unless_told
 from mesos_actor.transport.codec import encode_message
 from mesos_actor.transport.invitations import is_renewal_due, store_published
 from mesos_actor.transport.security import ASK_FOR_INVITATION, Keys
+lazy from mesos_actor.protocol.flow import Flows
+lazy from mesos_actor.protocol.messages.access import Join, PublishedKeys
+lazy from mesos_actor.protocol.messages.clients import ChangeRequest, ResolveImage
+lazy from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile
+lazy from mesos_actor.protocol.messages.history import QueryHistory
+lazy from mesos_actor.protocol.messages.jobs import ReadJob, SubmitJob
+lazy from mesos_actor.protocol.messages.results import DeleteResults, SendWorkdir
+lazy from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
+lazy from mesos_actor.protocol.rows.explanations import Explanation
+lazy from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.runtime.channels.looped import LoopedChannel
+lazy from mesos_actor.transport.routing.routes import is_unknown
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.flow import Flows
-    from mesos_actor.protocol.messages.access import Join
-    from mesos_actor.protocol.messages.clients import ChangeRequest, ResolveImage
-    from mesos_actor.protocol.messages.containers import FindRemovals, ListFiles, ReadFile
-    from mesos_actor.protocol.messages.history import QueryHistory
-    from mesos_actor.protocol.messages.jobs import ReadJob, SubmitJob
-    from mesos_actor.protocol.messages.results import DeleteResults, SendWorkdir
-    from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
-    from mesos_actor.protocol.rows.explanations import Explanation
-    from mesos_actor.protocol.rows.hosts import HostRow
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
-Match = dict[str, str] | None
+type Match = dict[str, str] | None
 """The values that the keys of a query's rows must have."""
 
 ASK_FIRST_S = 0.3
@@ -145,8 +143,6 @@ class Client:
         #: The masters that take no connection, with the cause.
         self._absent: dict[Address, str] = {}
         if channel is None:
-            from mesos_actor.runtime.channels.looped import LoopedChannel
-
             channel = LoopedChannel
         self._channel = channel(self.masters, keys, self._on_report)
 
@@ -179,23 +175,17 @@ class Client:
     @cached_property
     def downloads(self) -> Flows:
         """The flow of bulk data from each peer."""
-        from mesos_actor.protocol.flow import Flows
-
         return Flows()
 
     @cached_property
     def uploads(self) -> Flows:
         """The flow of bulk data to each peer. Many links are much narrower in this direction."""
-        from mesos_actor.protocol.flow import Flows
-
         return Flows()
 
     async def renew_keys(self) -> None:
         """Store the leader's `cluster.pub` if ours is due, so that a user who has joined follows a rotation. If that
         fails, the next client tries again."""
         if (keys := self.keys) is not None and keys.directory is not None and is_renewal_due(keys):
-            from mesos_actor.protocol.messages.access import PublishedKeys
-
             with contextlib.suppress(MesosActorError, OSError):
                 (row,) = await self.query("cluster-keys")
                 store_published(keys.directory, PublishedKeys(row["text"]))
@@ -438,8 +428,6 @@ def slow_leader_text(leader: str) -> str:
 
 def _why_absent(master: str) -> str:
     """Say why `host:port` takes no connection, and what to do."""
-    from mesos_actor.transport.routing.routes import is_unknown
-
     host, _ = host_and_port("masters", master)
     if is_unknown(host):
         return f"the name {host} does not resolve; correct --masters or MESOS_ACTOR_MASTERS"

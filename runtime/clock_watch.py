@@ -1,7 +1,5 @@
 """Notices that the host's wall clock was set, or that the host has slept."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import NamedTuple

@@ -14,8 +14,6 @@ simple: its tasks keep running under the launcher, and the restarted agent recov
 launcher. For a master it causes a failover. Continuing without the disk would be neither safe nor simple.
 """
 
-from __future__ import annotations
-
 import time
 from abc import abstractmethod
 from collections.abc import Callable, Mapping

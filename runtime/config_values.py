@@ -4,10 +4,9 @@ Every parser takes `where` (the setting and its source) and a value from a TOML 
 option. It raises ConfigError with the field, the value and the fix.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
+lazy import difflib
 
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
@@ -66,8 +65,6 @@ def without_password(value: str) -> str:
 
 def nearest(name: str, valid: Iterable[str]) -> str:
     """Suggest the valid name closest to `name`."""
-    import difflib  # only for errors
-
     known = sorted(valid)
     close = difflib.get_close_matches(name, known, 1, 0.6)
     return f"did you mean {close[0]!r}?" if close else f"use one of: {', '.join(known)}"

@@ -4,30 +4,26 @@ Importing this module is cheap: the client is loaded at the first request. Reque
 connections (channels/kept.py).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, overload
+from typing import Any, Literal, NamedTuple, overload
+lazy from pathlib import Path
 
 from mesos_actor.protocol.ids import OperationId
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from mesos_actor.protocol.messages.clients import ChangeRequest
-    from mesos_actor.protocol.messages.scheduler import OperationResult
-    from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
-    from mesos_actor.protocol.rows.explanations import Explanation
-    from mesos_actor.protocol.rows.hosts import HostRow
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
-    from mesos_actor.runtime.channels import Channel, Report
-    from mesos_actor.runtime.channels.blocking import BlockingChannel
-    from mesos_actor.runtime.client import Client, Match
-
-T = TypeVar("T")
+lazy from mesos_actor.protocol.messages.clients import ChangeRequest
+lazy from mesos_actor.protocol.messages.scheduler import OperationResult
+lazy from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
+lazy from mesos_actor.protocol.rows.explanations import Explanation
+lazy from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.runtime.channels import Channel, Report
+lazy from mesos_actor.runtime.channels.blocking import BlockingChannel, complete, outside_loop
+lazy from mesos_actor.runtime.channels.kept import borrowed
+lazy from mesos_actor.runtime.chosen_cluster import chosen_by
+lazy from mesos_actor.runtime.client import Client, Match
+lazy from mesos_actor.runtime.credentials import credentials
 
 
 def new_id() -> OperationId:
@@ -64,35 +60,24 @@ class Connection(NamedTuple):
         """Within the block, notices and errors suggest commands for this cluster."""
         if not (options := self.options()):
             return contextlib.nullcontext()
-        from mesos_actor.runtime.chosen_cluster import chosen_by
-
         return chosen_by(options)
 
     def client(self) -> Client:
         """Return a new client with connections of its own, for use in `async with`."""
-        from mesos_actor.runtime.client import Client
-        from mesos_actor.runtime.credentials import credentials
-
         masters, keys = credentials(self.masters, self.key_dir, self.insecure)
         client = Client(masters, keys, self.timeout_s)
         client.failover_timeout_s = self.failover_timeout_s
         return client
 
-    def call(self, ask: Callable[[Client], Awaitable[T]]) -> T:
+    def call[T](self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Return the result of `ask(client)`, which runs in an asyncio loop of its own."""
         return self._with_channel(lambda channel: channel.run(lambda looped: self._answer(ask, channel, looped)))
 
-    def ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
+    def ask[T](self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Like `call`, but starts much faster, because it has no loop. So `ask` may await only the client's methods."""
-        from mesos_actor.runtime.channels.blocking import complete
-
         return self._with_channel(lambda channel: complete(self._answer(ask, channel, channel)))
 
-    def _with_channel(self, work: Callable[[BlockingChannel], T]) -> T:
-        from mesos_actor.runtime.channels.blocking import outside_loop
-        from mesos_actor.runtime.channels.kept import borrowed
-        from mesos_actor.runtime.credentials import credentials
-
+    def _with_channel[T](self, work: Callable[[BlockingChannel], T]) -> T:
         def borrow() -> T:
             # The keys and the context are read each time, so a long-lived program follows their changes.
             with borrowed(*credentials(self.masters, self.key_dir, self.insecure)) as channel:
@@ -101,9 +86,8 @@ class Connection(NamedTuple):
         with self._suggesting():
             return outside_loop(borrow)
 
-    async def _answer(self, ask: Callable[[Client], Awaitable[T]], kept: BlockingChannel, channel: Channel) -> T:
+    async def _answer[T](self, ask: Callable[[Client], Awaitable[T]], kept: BlockingChannel, channel: Channel) -> T:
         """Run `ask` with a new client, so that only the links and the known leader outlast a request."""
-        from mesos_actor.runtime.client import Client
 
         def attach(_masters: object, _keys: object, report: Report) -> Channel:
             kept.report = report

@@ -4,15 +4,12 @@ A **context** is a named key directory with a list of masters, under ~/.config/m
 is this user's own key directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from mesos_actor.protocol.environment import CONTAINER_ID, NO_MASTERS, SECRETS, TEST_MASTERS
 from mesos_actor.protocol.errors import ConfigError, SecurityError
@@ -29,9 +26,7 @@ from mesos_actor.transport.security import (
     stand_in_keys,
     user_key_dir,
 )
-
-if TYPE_CHECKING:
-    from mesos_actor.runtime.logs import Log
+lazy from mesos_actor.runtime.logs import Log
 
 DEFAULT_MASTERS = "127.0.0.1:5050"
 """Where a one-host cluster listens unless that port is taken; see `default_masters`."""
@@ -46,7 +41,7 @@ FORMER_FILE = "masters.former"
 MASTERS_FILE.
 """
 
-Masters = str | Sequence[str] | None
+type Masters = str | Sequence[str] | None
 
 
 def credentials(
@@ -132,7 +127,7 @@ def stored_masters(key_dir: Path, name: str = MASTERS_FILE) -> tuple[Address, ..
     path = key_dir / name
     try:
         return master_addresses(path.read_text().strip())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ()
     except (OSError, ValueError, ConfigError) as error:
         raise ConfigError(f"{path} is no list of masters ({error}); write HOST:PORT,… into it, or delete it") from None

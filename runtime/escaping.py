@@ -4,8 +4,6 @@ All text that a command prints passes `escaped`; see `standard_streams.guard_ter
 bytes, and passes an `Escaper` if the task is somebody else's.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 

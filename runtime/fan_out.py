@@ -4,19 +4,12 @@ A bounded number of items are worked on at once, so that their round trips overl
 `await_turn`: printing, which so keeps the items' order, and large transfers, which so have the link to themselves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import NamedTuple
+lazy import asyncio
 
 from mesos_actor.protocol.flow import SLOWEST_BYTES_PER_S
-
-if TYPE_CHECKING:
-    import asyncio
-
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 TASKS_AT_ONCE = 32
 """The most tasks that are worked on at once. Each may have two local files open, and one of the 50 listings that an
@@ -38,13 +31,11 @@ class _Place(NamedTuple):
 _place: ContextVar[_Place | None] = ContextVar("place", default=None)
 
 
-async def fan_out(
+async def fan_out[Item, Result](
     items: Collection[Item], work: Callable[[Item], Awaitable[Result]], at_once: int = HOSTS_AT_ONCE
 ) -> list[Result]:
     """Return the result of `work` for each item, in order. An exception cancels the other items, and is raised when
     they have cleaned up."""
-    import asyncio  # commands that read one task do without it
-
     at_once = min(at_once, len(items))
     waiting = enumerate(items)
     turns: list[asyncio.Event] = []

@@ -1,7 +1,5 @@
 """Rules for file names, and error texts for failed file operations."""
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Iterator

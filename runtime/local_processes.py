@@ -5,8 +5,6 @@ launchers and tasks, which outlive their agents, regardless of their parent, and
 descendants are killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -5,8 +5,6 @@ and searched. Writing never raises: a full disk or a closed pipe must not stop a
 written are counted in `lost`. In a program that embeds us, the lines go to Python's `logging` instead (`ProgramLog`).
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import string
@@ -22,6 +20,7 @@ import msgspec
 from msgspec import Struct
 
 from mesos_actor.protocol.errors import ConfigError
+lazy from mesos_actor.runtime.chosen_cluster import with_options
 
 Level = Literal["debug", "info", "warning", "error"]
 LogStyle = Literal["text", "json", "sentences"]
@@ -176,7 +175,7 @@ class Log:
             )
             stream.write(_with_syslog_level(text, level) if self._is_journal else text)
             stream.flush()
-        except (OSError, ValueError):  # a full disk, a closed pipe, a closed stream
+        except OSError, ValueError:  # a full disk, a closed pipe, a closed stream
             self.lost += 1
 
 
@@ -206,7 +205,7 @@ class SentenceLog(Log):
 
         try:
             print(sentence, file=self._stream or sys.stderr, flush=True)
-        except (OSError, ValueError):  # the terminal has closed
+        except OSError, ValueError:  # the terminal has closed
             self.lost += 1
 
 
@@ -233,8 +232,6 @@ class ProgramLog(Log):
     """
 
     def __init__(self, cluster_options: Mapping[str, str] | None = None) -> None:
-        from mesos_actor.runtime.chosen_cluster import with_options  # daemons and `run` have no such log
-
         super().__init__(level="debug")
         self._on_cluster = partial(with_options, cluster_options or {})
         self._logger = logging.getLogger("mesos_actor")
@@ -298,7 +295,7 @@ def _is_journal(stream: TextIO) -> bool:
 
     try:
         found = os.fstat(stream.fileno())
-    except (OSError, ValueError):  # a stream in memory, or a closed one
+    except OSError, ValueError:  # a stream in memory, or a closed one
         return False
     return journal == f"{found.st_dev}:{found.st_ino}"
 

@@ -3,8 +3,6 @@
 Turns (turns.py) run for at most `wake_ms`, then yield to I/O and other users of the loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable
@@ -26,7 +24,7 @@ __all__ = ["Runtime", "RuntimeSettings", "TransportFactory"]
 CROWDED_WAKE_NS = 2_000_000
 """How long turns run before yielding while the transport has a backlog, so that new requests are read soon."""
 
-TransportFactory = Callable[[Deliver, LinkLost], Transport]
+type TransportFactory = Callable[[Deliver, LinkLost], Transport]
 """A function that creates the transport when the runtime starts, on its loop. Both callbacks are called on that loop's
 thread.
 """

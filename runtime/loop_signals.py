@@ -4,8 +4,6 @@ asyncio has the kernel's signals written to a socket that wakes its loop. A chil
 does, shares that socket: a signal sent to the child would be ignored there and tell the parent's loop to stop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -2,8 +2,6 @@
 protocol/durations.py.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, time, timedelta
 from typing import Literal, NamedTuple
@@ -73,7 +71,7 @@ def _moment(option: str, text: str, now: datetime, after: datetime | None = None
 
     try:
         return datetime.fromtimestamp(now.timestamp() - distance_ms(text, option) / 1_000, now.tzinfo)
-    except (ValueError, OverflowError, InvalidInput):
+    except ValueError, OverflowError, InvalidInput:
         raise InvalidInput(f"{option}: {text!r} is not a time; write 10m, 03:05 or 2026-12-24T03:05") from None
 
 

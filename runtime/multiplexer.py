@@ -12,8 +12,6 @@ A socket is read only while a batch is made, and only within its credit. So a sl
 other connection, and an end holds at most one window for each connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import enum

@@ -1,7 +1,5 @@
 """What this process has inherited besides its variables, and passes on to the work that it submits."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Iterable
@@ -44,5 +42,5 @@ def time_zone() -> str:
     try:
         with open(path, "rb") as file:  # its last line is the present rule (RFC 8536)
             return file.read().rstrip(b"\n").rpartition(b"\n")[2].decode("ascii")
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         return "UTC"  # as the C library does

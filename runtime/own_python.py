@@ -4,8 +4,6 @@ Helpers have the daemon's rights, and some work in a task's sandbox. So nothing 
 working directory or from a task's variables.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

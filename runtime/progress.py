@@ -7,22 +7,22 @@ erases the line first.
 Notices for the user take one way too: code that both commands and Python programs call passes them to `tell`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
 import sys
 from contextvars import ContextVar
 from time import monotonic  # by name: the line is also drawn during a simulation, which guards `time.monotonic`
+lazy import logging
+lazy from collections.abc import Callable, Iterator
+lazy from types import FrameType
+lazy from typing import Any
+
+lazy from tqdm import tqdm
 
 from mesos_actor.runtime.standard_streams import complain
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from types import FrameType
-    from typing import Any
+lazy from mesos_actor.protocol.resources.text import printable_text
+lazy from mesos_actor.runtime.chosen_cluster import on_cluster
 
 SHOW_AFTER_S = 1.0
 """How long an activity lasts before the progress line shows it."""
@@ -50,8 +50,6 @@ class Activity:
 
     def line(self, now_s: float, width: int) -> str:
         """Return the progress line, shorter than `width`."""
-        from tqdm import tqdm
-
         # Only ASCII, so that a peer's text neither controls the terminal nor is wider than it is long.
         text = "".join(character if " " <= character <= "~" else "?" for character in self.text)
         layout = WITHOUT_BAR if self.fraction is None else WITH_BAR
@@ -134,13 +132,8 @@ _listener: ContextVar[Callable[[str], None] | None] = ContextVar("listener", def
 
 def tell(text: str) -> None:
     """Give the user a notice. The command line prints it; in a program it is a warning of the logger `mesos_actor`."""
-    from mesos_actor.protocol.resources.text import printable_text
-    from mesos_actor.runtime.chosen_cluster import on_cluster
-
     listener = _listener.get()
     if listener is None:
-        import logging
-
         listener = logging.getLogger("mesos_actor").warning
 
     listener(on_cluster(printable_text(" ".join(text.splitlines()))))

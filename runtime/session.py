@@ -5,8 +5,6 @@
 outgoing ZeroMQ transport, and a store when there is a state directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -15,7 +13,6 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Generic, TypeVar
 
 import zmq
 
@@ -42,9 +39,10 @@ from mesos_actor.transport import master_list
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.transport import Deliver, LinkLost, Transport
 from mesos_actor.transport.zmq import ZmqTransport
-
-if TYPE_CHECKING:
-    from mesos_actor.actors.executor import Executor
+lazy from mesos_actor.actors.executor import Executor, ExecutorActor
+lazy from mesos_actor.actors.executor_class import executors_of, send_executors
+lazy from mesos_actor.protocol.messages import MESSAGES
+lazy from mesos_actor.transport.routing.own_host import RoutesToAgent
 
 SLOW_CALLBACK_S = 0.1
 """The duration from which a callback is logged as slow, because it blocks everything else in the process."""
@@ -57,14 +55,11 @@ FIRST_CONTACT_LIMIT_S = 60.0
 STATE_FILE = "framework.db"
 """The file of a framework's store in its state directory."""
 
-A = TypeVar("A", bound=Callbacks)
-F = TypeVar("F", bound=Framework)
-
 
 # -- frameworks -------------------------------------------------------------------------------------------------------
 
 
-def run(
+def run[F: Framework](
     framework: F,
     masters: Masters = None,
     *,
@@ -119,7 +114,7 @@ def run(
 
 
 @contextlib.asynccontextmanager
-async def running(
+async def running[F: Framework](
     framework: F,
     masters: Masters = None,
     *,
@@ -162,7 +157,7 @@ async def running(
     session.result()
 
 
-class Session(Generic[A]):
+class Session[A: Callbacks]:
     """One run of a framework or executor. `running` makes it.
 
     Args:
@@ -283,7 +278,7 @@ class LoopHost:
                 self._runtime.post(self._mailbox, Posted())
 
 
-def client_session(
+def client_session[A: Callbacks](
     author: A, driver: Callable[[LoopHost], CallbackActor], masters: Sequence[Address], keys: Keys | None, log: Log
 ) -> Session[A]:
     """Return a session for a driver that only dials out and persists nothing."""
@@ -310,8 +305,7 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
         ConfigError: No agent has started this process.
         Exception: Whatever a callback has raised.
     """
-    from mesos_actor.actors.executor import ExecutorActor  # a framework's program starts sooner without it
-    from mesos_actor.protocol.messages import MESSAGES  # noqa: F401 - later, an upgrade may have replaced its modules
+    _ = MESSAGES  # resolves the import now: later, an upgrade may have replaced the modules of messages
 
     agent = Address(_variable(environment.AGENT_ADDRESS))
     framework_id = FrameworkId(_variable(environment.FRAMEWORK_ID))
@@ -353,7 +347,7 @@ def _unhandled_signals() -> list[signal.Signals]:
 # -- parts ------------------------------------------------------------------------------------------------------------
 
 
-async def _framework_session(
+async def _framework_session[F: Framework](
     framework: F, cluster: Connection, state_dir: str | Path | None, log: Log | None
 ) -> Session[F]:
     if isinstance(framework, type):
@@ -365,11 +359,9 @@ async def _framework_session(
 
     log = log or ProgramLog()
     addresses, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure, log)
-    if not isinstance(framework, BuiltInFramework):  # those hand over no class, and `run` must start quickly
-        from mesos_actor.actors.executor_class import executors_of, send_executors
-
-        if executors_of(framework):
-            await asyncio.to_thread(send_executors, framework, cluster)
+    # Built-in frameworks hand over no class, and `run` must start quickly.
+    if not isinstance(framework, BuiltInFramework) and executors_of(framework):
+        await asyncio.to_thread(send_executors, framework, cluster)
     runtime = _runtime(addresses, keys, state_dir, log)
 
     def make_driver(host: LoopHost) -> FrameworkActor:
@@ -427,8 +419,6 @@ def dialling(keys: Keys | None, log: Log, masters: Sequence[Address] | None = ()
 
         made = ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters or (), report=report)
         if masters is None:
-            from mesos_actor.transport.routing.own_host import RoutesToAgent
-
             made.routes = RoutesToAgent()
         return made
 

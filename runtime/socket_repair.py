@@ -1,7 +1,5 @@
 """Undoes a change that importing pysyncobj makes to the standard library."""
 
-from __future__ import annotations
-
 import _socket
 import socket
 

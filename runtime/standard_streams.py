@@ -3,16 +3,13 @@
 If descriptor 0, 1 or 2 is closed, the next file or socket opened would take its number and receive printed output.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os
 import sys
+lazy from typing import IO, Any
 
-TYPE_CHECKING = False  # importing `typing` takes a tenth of the time of `mesos-actor --version`
-if TYPE_CHECKING:
-    from typing import IO, Any
+lazy from mesos_actor.runtime.escaping import escaped
 
 MAX_SHOWN_BYTES = 200
 """The longest unwritten line that the error message repeats: the line may be an id."""
@@ -81,8 +78,6 @@ def guard_terminals() -> None:
 
 
 def _guard(stream: Any) -> None:
-    from mesos_actor.runtime.escaping import escaped
-
     write = stream.write
 
     def write_escaped(text: str) -> int:

@@ -14,8 +14,6 @@ DiskFull, keeps the pending writes, and is retried later. Any other disk failure
 (see commits.py).
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os
@@ -65,7 +63,7 @@ _WAL_INDEX = struct.Struct("=14xHI")
 """Page size and number of valid frames, in the file `-shm` (sqlite.org/walformat.html, 2.1)."""
 
 Kept = Sequence[tuple[str, str, bytes]]
-Gone = Sequence[tuple[str, str]]
+type Gone = Sequence[tuple[str, str]]
 
 
 class StoreDamaged(StorageError):
@@ -157,7 +155,7 @@ class Seals:
         self.commits += 1
 
 
-Written = tuple[dict[tuple[str, str], int], Gone, int]
+type Written = tuple[dict[tuple[str, str], int], Gone, int]
 
 
 class MarkFile:
@@ -283,7 +281,7 @@ def _end_of_log(path: Path) -> str:
         if not log.stat().st_size:
             raise FileNotFoundError
         page_bytes, frames = _WAL_INDEX.unpack_from(index.read_bytes()[: _WAL_INDEX.size])
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return f"{path}: its log {log.name} is gone"
     page_bytes = page_bytes if page_bytes > 1 else 65_536
     return f"{log}, byte {_WAL_HEADER_BYTES + frames * (page_bytes + _FRAME_HEADER_BYTES)}"
@@ -302,9 +300,9 @@ def create_tables(database: sqlite3.Connection) -> Seals:
     return seals
 
 
-Write = tuple[str, str, Record | None]
+type Write = tuple[str, str, Record | None]
 """`(actor, key, record)`: store the record under this actor's key; None deletes the key."""
-Encoded = dict[tuple[str, str], bytes | None]
+type Encoded = dict[tuple[str, str], bytes | None]
 """`(actor, key)` -> the encoded record, or None if it is deleted."""
 
 MAX_KEY_CHARS = 1_024
@@ -531,7 +529,7 @@ def is_unused(path: Path) -> bool:
     unreadable."""
     try:
         lock = lock_directory(lock_of(path))
-    except (StorageError, OSError):
+    except StorageError, OSError:
         return False
     try:
         with contextlib.closing(connect_to_read(path)) as database:

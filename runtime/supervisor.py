@@ -4,8 +4,6 @@ Source: Erlang/OTP, stdlib `supervisor` (sup_princ.md "Tuning the intensity"; su
 of a process share no state, so only the one that ended is restarted (`one_for_one`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Literal
 

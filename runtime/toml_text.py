@@ -1,7 +1,5 @@
 """Parses the TOML that users write, within bounds, and explains the characters that word processors put into it."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 import unicodedata

@@ -5,8 +5,6 @@ Persists in one transaction, releases the Sends that waited for it, and flushes 
 frame per peer thus serve up to 64 messages, and no state is visible to others before it is durable. See commits.py.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from abc import abstractmethod
@@ -36,7 +34,7 @@ from mesos_actor.transport.transport import Regulated, Transport
 MIN_SWEEP = 1_024
 """The least size of the timer heap at which outdated entries are removed."""
 
-Entry = tuple[int, int, Cell, str]
+type Entry = tuple[int, int, Cell, str]
 """An entry of the timer heap: `(due in monotonic microseconds, mark, cell, name)`. Marks are unique, so cells are never
 compared.
 """
@@ -152,7 +150,7 @@ class LostLink(Struct, eq=False):
 
 _NO_MESSAGE = Refused(reason="link-lost", text="")
 """The placeholder message in a LostLink's inbox entry."""
-_Target = Cell | PortCell | LostLink
+type _Target = Cell | PortCell | LostLink
 
 
 class MessageLoop(ActorSystem):

@@ -4,13 +4,13 @@ The text is UTF-8, unless a byte order mark says UTF-16, as in the files that Po
 and the locale plays no part. Lines may end with LF, CRLF or CR.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import sys
 from collections.abc import Iterator
 from typing import IO
+
+lazy import webencodings
 
 from mesos_actor.protocol.errors import InvalidInput
 
@@ -24,8 +24,6 @@ _PIECE_BYTES = 8 << 10
 def decode_text(data: bytes, name: str) -> str:
     """Return the text in `data`, with LF as the end of each line. Raises InvalidInput, which begins with `name` and
     shows nothing of the content."""
-    import webencodings  # most commands read no text
-
     try:
         text, _ = webencodings.decode(data, webencodings.UTF8, errors="strict")
     except UnicodeDecodeError as error:
@@ -64,8 +62,6 @@ def name_of(argument: str | os.PathLike[str]) -> str:
 def stream_lines(stream: io.BufferedIOBase, max_line_chars: int) -> Iterator[str]:
     """Yield the lines of a text that may be too large for the memory, each with its LF. What cannot be decoded becomes
     U+FFFD. Raises InvalidInput for a longer line, and what the stream raises."""
-    import webencodings
-
     pieces, _ = webencodings.iter_decode(iter(lambda: stream.read(_PIECE_BYTES), b""), webencodings.UTF8, "replace")
     newlines = io.IncrementalNewlineDecoder(None, translate=True)
     rest = ""

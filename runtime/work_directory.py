@@ -1,7 +1,5 @@
 """Checks a process's work directory: its earlier use, its write permissions, and which machine it is on."""
 
-from __future__ import annotations
-
 import contextlib
 import grp
 import hashlib

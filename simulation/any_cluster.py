@@ -2,15 +2,10 @@
 `tests/simulation/test_any_cluster.py` tests both against these interfaces.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar, overload
+from typing import Protocol, overload
 
 from mesos_actor.actors.framework import Framework
-
-F = TypeVar("F", bound=Framework)
-F_co = TypeVar("F_co", bound=Framework, covariant=True)
 
 
 class AnyMember(Protocol):
@@ -33,7 +28,7 @@ class AnyMember(Protocol):
         """Restart the member with its stored state. Does nothing while the member runs."""
 
 
-class AnyScheduler(AnyMember, Protocol[F_co]):
+class AnyScheduler[F_co: Framework](AnyMember, Protocol):
     """A scheduler that can crash and start again. Each start makes a new object of its class."""
 
     @property
@@ -68,10 +63,10 @@ class AnyCluster(Protocol):
         ...
 
     @overload
-    def spawn(self, framework: F) -> F: ...
+    def spawn[F: Framework](self, framework: F) -> F: ...
     @overload
-    def spawn(self, framework: Callable[[], F]) -> AnyScheduler[F]: ...
-    def spawn(self, framework: F | Callable[[], F]) -> F | AnyScheduler[F]:
+    def spawn[F: Framework](self, framework: Callable[[], F]) -> AnyScheduler[F]: ...
+    def spawn[F: Framework](self, framework: F | Callable[[], F]) -> F | AnyScheduler[F]:
         """Run a `framework`. An object is returned as it is. For a class, or a function that makes the object, the
         result is a scheduler that can crash and start again."""
         ...

@@ -1,7 +1,5 @@
 """Builds a simulated cluster: a world, its masters and agents, and the invariants that are checked."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from functools import partial
@@ -41,6 +39,7 @@ from mesos_actor.simulation.world.faults import RandomFaults
 from mesos_actor.simulation.world.kernel import WorldSettings
 from mesos_actor.simulation.world.plan import Plan
 from mesos_actor.simulation.world.world import NEEDS_TRACE, World
+lazy from mesos_actor.simulation.cluster.coverage import report_coverage
 
 ALONE_US = 5_000
 """The time that a single master with a healthy disk needs to create its registry and become leader. Agents start after
@@ -138,8 +137,6 @@ def cluster(
         sim.tolerates_unfit_jobs = recorded.tolerates_unfit_jobs
         sim.faults.fixed = recorded.replays
     if "hypothesis" in sys.modules:  # it is optional, and only a program that has loaded it can be in one of its tests
-        from mesos_actor.simulation.cluster.coverage import report_coverage
-
         report_coverage(sim)
     if masters == 1:
         world.run(ALONE_US)

@@ -6,8 +6,6 @@ returns the last value written. Several registers are checked one by one, which 
 theorem 1). Values written are unique, so that a read identifies which write it saw.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal, NamedTuple
 

@@ -3,8 +3,6 @@
 Set by the pytest plugin, and unused without it. A process runs one test at a time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -1,8 +1,6 @@
 """Messages that are as big as their types allow, one field at a time: what `strategies.py` is to odd values, this is to
 costly ones. A class that is declared is covered."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple

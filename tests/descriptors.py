@@ -1,7 +1,5 @@
 """Checks that a block of a test leaves exactly the file descriptors that it found."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """For every key of job files, a small valid file that has it."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 from typing import Any

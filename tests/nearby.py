@@ -5,8 +5,6 @@ tests/structure are near everything. With `--guards`, it prints instead the test
 may have changed. `scripts/test --fast` runs even the slow ones among those.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Hypothesis takes them from whichever modules are imported by then, so examples w
 worker ran before. Parsing those modules also takes each new pytest process about 3 s.
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis.internal.conjecture import providers
 

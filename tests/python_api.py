@@ -1,7 +1,5 @@
 """Reads the public names from their source, for the checks of their docstrings and of their compatibility."""
 
-from __future__ import annotations
-
 import ast
 import enum
 import importlib

@@ -1,7 +1,5 @@
 """Divides the seeds or examples of a test between `scripts/test --all` and `--thorough`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 

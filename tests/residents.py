@@ -3,16 +3,11 @@
 python tests/residents.py mesos-actor|slurm WORD...
 """
 
-from __future__ import annotations
-
 import sys
 import time
+lazy from pathlib import Path
 
 from mesos_actor.apps.resident import front
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from pathlib import Path
 
 SERVED_ONLY = (sys.executable, "-P", __file__)
 TRY_S = 60

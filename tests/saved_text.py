@@ -1,7 +1,5 @@
 """The bytes with which editors, shells and spreadsheets save a text."""
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@
 Each stall stops the command or one of its descendants with SIGSTOP. The exit status is the command's.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import random

@@ -3,8 +3,6 @@
 A class that is declared is covered: nobody has to add it here.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

@@ -5,8 +5,6 @@ over connections, which need no key to begin a frame (zmq_setsockopt(3): ZMQ_MAX
 process has grown, the bytes that each connection has received are compared with those that were read from ZeroMQ.
 """
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 from collections import Counter

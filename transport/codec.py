@@ -17,14 +17,17 @@ objects. Above `FRAME_TARGET_MESSAGES`, each message is decoded only on delivery
 values of a client's long message are counted before it is decoded.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
+from typing import (
+    TYPE_CHECKING,  # noqa: TID251 - see AnyMessage
+    Any,
+    Union,
+)
 
 import msgspec
+lazy import msgpack
 
 from mesos_actor._version import __version__
 from mesos_actor.protocol import messages
@@ -71,11 +74,11 @@ MAX_TEXT_LENGTH = 500
 EARLY_MESSAGES = 64
 """The number of received messages after which a process builds the faster decoder for all classes."""
 
-T = TypeVar("T")
-
 
 if TYPE_CHECKING:
-    AnyMessage = Message  # see `_with_all_messages`
+    type AnyMessage = Message
+else:
+    type AnyMessage = _any_of(messages.MESSAGES)  # evaluated for the first decoder, which so loads all messages
 
 BAD_DATA = (msgspec.DecodeError, RecursionError, UnicodeDecodeError)
 """Exceptions from decoding untrusted bytes. msgspec.ValidationError is a DecodeError."""
@@ -165,7 +168,7 @@ class _Tag(msgspec.Struct):
     t: str = ""
 
 
-class _LazyDecoder(Generic[T]):
+class _LazyDecoder[T]:
     """A decoder that is built at its first use. One for all messages or records takes over 10 ms to build."""
 
     def __init__(self, kind: Callable[[], Any]) -> None:
@@ -197,17 +200,11 @@ class _FrameDecoder:
         return self.decode(data)
 
     def build(self) -> None:
-        self.decode = msgspec.msgpack.Decoder(_with_all_messages(Frame)).decode
+        self.decode = msgspec.msgpack.Decoder(Frame).decode
 
 
 def _any_of(classes: Mapping[str, type]) -> Any:
     return Union[tuple(classes.values())]  # noqa: UP007
-
-
-def _with_all_messages(kind: type[T]) -> type[T]:
-    """Return `kind` once its annotation `AnyMessage` has a meaning, which loads all messages."""
-    globals()["AnyMessage"] = _any_of(messages.MESSAGES)
-    return kind
 
 
 def _by_tag(data: msgspec.Raw) -> Message:
@@ -218,7 +215,7 @@ _encoder = msgspec.msgpack.Encoder()
 _frame_decoder = _FrameDecoder()
 _raw_frame_decoder = msgspec.msgpack.Decoder(_RawFrame)
 _bulk_decoder = msgspec.msgpack.Decoder(Bulk)
-_envelope_decoder = _LazyDecoder[Envelope](lambda: _with_all_messages(Envelope))
+_envelope_decoder = _LazyDecoder[Envelope](lambda: Envelope)
 _raw_envelope_decoder = msgspec.msgpack.Decoder(_RawEnvelope)
 _tag_decoder = msgspec.msgpack.Decoder(_Tag)
 _message_decoder = _LazyDecoder[Message](lambda: _any_of(messages.MESSAGES))
@@ -306,8 +303,6 @@ def _array_header(count: int) -> msgspec.Raw:
 
 def count_messages(data: bytes | memoryview) -> int:
     """How many messages the frame in `data` claims to hold, by its header alone. Raises PeerError when it has none."""
-    import msgpack  # only for long frames
-
     header = msgpack.Unpacker()
     header.feed(data[:MAX_HEADER_BYTES])
     try:
@@ -315,7 +310,7 @@ def count_messages(data: bytes | memoryview) -> int:
             for _ in range(5):
                 header.skip()
             return int(header.read_array_header())
-    except (msgpack.UnpackException, ValueError):
+    except msgpack.UnpackException, ValueError:
         pass
     raise PeerError("frame cannot be read: it does not begin with a header and a list of messages")
 

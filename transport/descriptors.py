@@ -5,14 +5,11 @@ to the soft limit. The soft limit is therefore raised only to `RESERVED` below t
 own files above it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
 import resource
 from collections.abc import Callable
-from typing import TypeVar
 
 from mesos_actor.protocol.errors import MesosActorError
 
@@ -31,7 +28,6 @@ PER_LINK = 12
 is left for the program's files.
 """
 
-T = TypeVar("T")
 
 _inherited: list[tuple[int, int]] = []
 
@@ -91,7 +87,7 @@ def _are_free(count: int) -> bool:
     return True
 
 
-def reserved(open_file: Callable[[], T]) -> T:
+def reserved[T](open_file: Callable[[], T]) -> T:
     """Return `open_file()`, retrying with the reserved descriptors if none is free. Its exceptions propagate."""
     try:
         return open_file()

@@ -4,8 +4,6 @@ Each takes a descriptor. They are left open while descriptors suffice, so ten th
 When descriptors run short, the oldest are closed: a legitimate peer identifies itself right after connecting. Pure.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 

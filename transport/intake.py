@@ -8,8 +8,6 @@ also waits until the previous one has been handled, so that daemons and other us
 A frame's cost is its size plus `MESSAGE_COST_BYTES` per message. Pure: no socket, no clock.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from itertools import islice

@@ -4,15 +4,12 @@ A joined directory holds its own key, `cluster.pub`, and the file `invitation` w
 admitted the key. Its `cluster.pub` and `agents.key` follow the leader's. Every function raises SecurityError.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import time
 from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 import zmq
@@ -28,9 +25,8 @@ from mesos_actor.transport.security import (
     read_or_create_secret,
     replace_file,
 )
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.access import PublishedKeys
+lazy from mesos_actor.protocol.keys import key_id
+lazy from mesos_actor.protocol.messages.access import PublishedKeys
 
 PREFIX = "ma1"
 """The first characters of an invitation's token."""
@@ -72,7 +68,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
             sizes = {len(key) for key in (token.secret, *token.listeners, token.first_public or token.secret)}
             if str(token) == text.strip() and token.listeners and sizes == {32}:
                 return token
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             pass
         raise SecurityError("this token is mistyped or cut short; copy the whole command that `invite` printed")
 
@@ -97,8 +93,6 @@ class Joining:
 
     def __init__(self, token: Token, directory: Path) -> None:
         """Changes nothing. Refuses a directory with a key of another kind or cluster."""
-        from mesos_actor.protocol.keys import key_id
-
         self._directory = directory
         self._id = key_id(token.keys.public.decode())
         self._final = directory / ("client.key" if token.user else "agent.key")

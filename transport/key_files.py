@@ -3,14 +3,13 @@
 Running processes read the directory again (key_ring.py). Every function raises SecurityError.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 
 import zmq
 from msgspec.structs import replace
 from zmq.utils import z85
+lazy from nacl.public import PublicKey, SealedBox
 
 from mesos_actor.protocol.errors import SecurityError
 from mesos_actor.transport.security import (
@@ -145,8 +144,6 @@ def _remove(path: Path) -> None:
 
 def _publish(key_dir: Path, keys: Keys) -> None:
     """Write `cluster.pub`. It carries the keys of the secrets to the masters, so a rotation copies only this file."""
-    from nacl.public import PublicKey, SealedBox
-
     plain = b"".join(keys.sealing_keys)
     masters = tuple(
         replace(master, sealed=SealedBox(PublicKey(z85.decode(master.public))).encrypt(plain).hex().encode())

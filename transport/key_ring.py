@@ -1,7 +1,5 @@
 """The keys that a process trusts now. They follow its key directory, so a rotation needs no restart."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple

@@ -7,8 +7,6 @@ ZeroMQ's limit on size applies to each part of a message, and also before the pe
 one part at a time. So frames travel in small parts, and a peer without a key can make a process buffer only one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

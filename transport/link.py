@@ -5,8 +5,6 @@ resumed. Rule 3: a receiver is notified of a new epoch before any frame of it is
 the simulated and the real transport use the same three classes.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -2,8 +2,6 @@
 clients follow it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from mesos_actor.protocol.backoff import Repeats

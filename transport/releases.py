@@ -9,8 +9,6 @@
    task has loaded.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor._version import __version__

@@ -18,8 +18,6 @@ An executor gets a key of its own, derived from a secret of its agent and its co
 store nothing for each executor to recognise it after a restart.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat
@@ -27,11 +25,14 @@ import struct
 from _blake2 import blake2b  # hashlib's, without loading OpenSSL
 from collections.abc import Callable, Iterator
 from pathlib import Path
+lazy import pwd
 
 import msgspec
 import zmq
 from msgspec.structs import replace
 from zmq.utils import z85
+lazy from nacl.exceptions import CryptoError
+lazy from nacl.public import PrivateKey, SealedBox
 
 from mesos_actor.protocol.errors import SecurityError
 from mesos_actor.protocol.ids import ContainerId, Principal
@@ -140,9 +141,6 @@ class Keys(msgspec.Struct, frozen=True):
         if self.master_secret is None:
             digests = (blake2b(key=secret, digest_size=_SEALING_KEY_BYTES) for secret in self.cluster_secrets)
             return tuple(entry.digest() for entry in digests)
-        from nacl.exceptions import CryptoError
-        from nacl.public import PrivateKey, SealedBox
-
         sealed = next((master.sealed for master in self.masters if master.public == self.public), b"")
         try:
             data = SealedBox(PrivateKey(z85.decode(self.secret))).decrypt(bytes.fromhex(sealed.decode()))
@@ -414,8 +412,6 @@ def _is_shared_with_root(found: os.stat_result) -> bool:
     """Whether this process is root, and the file belongs to SERVICE_USER."""
     if os.geteuid() != 0 or found.st_uid == 0:
         return False
-    import pwd
-
     try:
         return pwd.getpwnam(SERVICE_USER).pw_uid == found.st_uid
     except KeyError:

@@ -1,7 +1,5 @@
 """Limits and timeouts of the ZeroMQ transport."""
 
-from __future__ import annotations
-
 import msgspec
 
 LISTENER_INTERVALS = 4

@@ -2,8 +2,6 @@
 its answer can wait behind one long frame.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct
@@ -32,5 +30,5 @@ def read_progress(descriptor: int) -> TcpProgress:
     try:
         with socket.socket(fileno=os.dup(descriptor)) as connection:
             return TcpProgress(*_INFO.unpack(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO.size)))
-    except (OSError, AttributeError, struct.error):
+    except OSError, AttributeError, struct.error:
         return TcpProgress()

@@ -4,8 +4,6 @@
 sides are notified. Higher layers assume no more than this. Nothing is delivered after `close`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
@@ -13,12 +11,12 @@ from mesos_actor.protocol.ids import Address, Node, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.senders import UserBacklog
 
-Deliver = Callable[[str, Address, Principal, str, Message], None]
+type Deliver = Callable[[str, Address, Principal, str, Message], None]
 """A callback `(actor, sender, principal, cause, message)` that takes a decoded message for the mailbox `actor` of this
 process.
 """
 
-LinkLost = Callable[[Node], None]
+type LinkLost = Callable[[Node], None]
 """A callback `(node)` for when the epoch with that peer has ended, or connecting has timed out. Called once."""
 
 

@@ -4,8 +4,6 @@ Default deny: ZeroMQ refuses a connection with an unknown key before we see any 
 own ZeroMQ context, and so its own list of keys.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import Counter

@@ -14,8 +14,6 @@ that missed the earlier frames. That connection is refused, which also ends the 
 This class opens, admits and ends links. Its `Sender` and `Receiver` move their frames.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -78,6 +76,7 @@ from mesos_actor.transport.zmq_links import (
 from mesos_actor.transport.zmq_receiving import NO_BUDGET, Receiver
 from mesos_actor.transport.zmq_sending import Sender
 from mesos_actor.transport.zmq_sockets import FRAMING_BYTES, Context, Dialled, Listener, peer_address, received_bytes
+lazy from mesos_actor.transport import releases
 
 _CLOSING_MAX_US = 1_000_000
 """The time after which an ended connection is removed, even if some of its frames are unread."""
@@ -666,8 +665,6 @@ class ZmqTransport:
             connection.refusal = Refused(GONE, GONE_TEXT, fatal=True)
             self._state.count("refused.removed-host", node=connection.node)
             return ""
-
-        from mesos_actor.transport import releases  # only a process that listens needs it
 
         version = releases.release_of(frame.version)
         may_be_newer = self.may_client_be_newer(connection.principal)

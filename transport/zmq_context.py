@@ -1,11 +1,10 @@
 """Makes ZeroMQ contexts whose end takes a bounded time."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import warnings
 from collections.abc import Callable
+lazy import logging
 
 import zmq
 
@@ -41,6 +40,4 @@ def close_context(context: zmq.Context[zmq.Socket[bytes]], linger_ms: int = 0) -
 
     closing.join(linger_ms / 1_000 + CLOSE_LIMIT_S)
     if closing.is_alive():
-        import logging  # short commands have no time for this import
-
         logging.getLogger("mesos_actor").warning("ZeroMQ has not closed its connections in time; going on without that")

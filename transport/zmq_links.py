@@ -1,7 +1,5 @@
 """The state of the transport: inbound connections, links and their send queues."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -5,8 +5,6 @@ frame per connection and round, so that ZeroMQ and TCP push back on heavy sender
 disconnected, with a notice that gives the reason.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
@@ -51,6 +49,7 @@ from mesos_actor.transport.zmq_links import (
 )
 from mesos_actor.transport.zmq_sending import Sender
 from mesos_actor.transport.zmq_sockets import FRAMING_BYTES, NO_WAIT, Dialled, is_readable
+lazy from mesos_actor.transport.releases import refuse_frame
 
 SMALL_FRAME_BYTES = 4_096
 """The longest frame that may wait in ZeroMQ, which limits only the number of frames. Larger ones are read and
@@ -75,7 +74,7 @@ NO_BUDGET = 1 << 40
 QUERIES = ("Query", "QueryHistory", "ReadJob")
 """The classes of messages whose only effect is their answer. They are dropped if their sender has gone."""
 
-Admit = Callable[[bytes, zmq.Frame, Frame | Bulk], Connection | None]
+type Admit = Callable[[bytes, zmq.Frame, Frame | Bulk], Connection | None]
 """`(routing id, part, frame)`: registers an inbound connection at its first frame; None if that is invalid."""
 
 
@@ -284,8 +283,6 @@ class Receiver:
             answers.add("agent", "master", "", refusal)
         elif len(part) <= SHORT_FRAME_BYTES:  # a long frame costs too much, and every peer sends short frames too
             with contextlib.suppress(PeerError):
-                from mesos_actor.transport.releases import refuse_frame  # only a process that listens needs it
-
                 answers = refuse_frame(*read_frame(part.bytes), refusal)
         if not answers.count:
             return 1

@@ -1,7 +1,5 @@
 """Writes the queued messages of links to their sockets, and disconnects clients that do not read them."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import time

@@ -9,8 +9,6 @@ Measured with libzmq 4.3.5:
 - A descriptor signals nothing until its socket was found empty once, so each new socket is drained once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -342,7 +340,7 @@ def received_bytes(descriptor: int, relayed_bytes: Sequence[int]) -> int:
             if connection.family == standard_socket.AF_UNIX:
                 return relayed_bytes[int(os.fsdecode(connection.getpeername())[1:].partition(":")[0])]
             info = connection.getsockopt(standard_socket.IPPROTO_TCP, standard_socket.TCP_INFO, _BYTES_RECEIVED.size)
-    except (OSError, ValueError, IndexError):  # the last two: the descriptor has been reused
+    except OSError, ValueError, IndexError:  # the last two: the descriptor has been reused
         return 0
     return int(_BYTES_RECEIVED.unpack(info)[0])
 

@@ -1,7 +1,5 @@
 """The agent's copies of the access table and the users' keys. They are persisted, so they hold without a leader too."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from mesos_actor.actors.actor import Context, handles

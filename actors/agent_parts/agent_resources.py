@@ -5,8 +5,6 @@ after any crash the work is repeated, and only a DESTROY ever deletes data.
 Source: Mesos src/slave/slave.cpp `applyOperation`, `syncCheckpointedResources`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import msgspec
@@ -61,7 +59,7 @@ RESOURCES_KEY = "resources"
 RETRY_US = 10 * SECOND_US
 """Interval at which a directory that could not be created or deleted is tried again."""
 OUTDATED = "The agent's reservations or volumes are not those of the offer"
-Key = tuple[str, str]
+type Key = tuple[str, str]
 """The role and id of a volume."""
 
 

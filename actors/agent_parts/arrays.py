@@ -2,8 +2,6 @@
 instance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import asdict, replace
@@ -101,7 +99,7 @@ class Array:
         ctx.persist(self.key, replace(self._record, open=still_open, finished=arrays.ranges_of(finished), ends=ends))
 
 
-RecordHolder = str | Array
+type RecordHolder = str | Array
 """Where an ended task is stored: the key of its stream's record, or its array."""
 
 

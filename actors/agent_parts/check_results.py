@@ -3,8 +3,6 @@
 Source: Mesos src/checks/health_checker.cpp, src/checks/checker.cpp.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.protocol.messages.containers import ProbeResult

@@ -6,8 +6,6 @@ only when it is on disk. Held launches and copies are only in memory: a restarte
 scratch.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 

@@ -3,8 +3,6 @@
 Results are persisted with the status update that reports them, so a restarted agent continues its counts.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles

@@ -3,8 +3,6 @@
 Each request is forwarded to the responsible port under an internal id. The reply carries the client's id again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
@@ -94,8 +92,8 @@ class CompletedRow(msgspec.Struct, frozen=True, omit_defaults=True):
 
 SlowRequest = ListFiles | FindRemovals
 Request = SlowRequest | ReadFile | WriteFile | Query
-OnFile = Callable[[Context, FileData | FileList], None]
-OnUsage = Callable[[Context, Mapping[ContainerId, Usage]], None]
+type OnFile = Callable[[Context, FileData | FileList], None]
+type OnUsage = Callable[[Context, Mapping[ContainerId, Usage]], None]
 
 
 def may_see(workload: Workload, principal: Principal, framework_id: FrameworkId, container_id: ContainerId) -> bool:

@@ -8,8 +8,6 @@ checks see the same values, and a restarted agent notices exactly the changes th
 those endpoints' ports from other jobs for as long as this agent reports them (master_parts/given_ports.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any

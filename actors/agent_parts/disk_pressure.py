@@ -8,8 +8,6 @@ A launch can run out of space on a disk that does not count as full. Then the po
 space, the task is reported as dropped, so that its job launches it again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

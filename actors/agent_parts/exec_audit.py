@@ -3,8 +3,6 @@
 Reports are collected for a second, so that a client cannot flood the leader through the agent. They are sent once.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from mesos_actor.actors.actor import SECOND_US, Context

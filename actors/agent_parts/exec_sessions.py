@@ -4,8 +4,6 @@ A session runs as the task's user, with its environment, working directory and r
 persisted: they end with the agent's process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

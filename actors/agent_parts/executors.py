@@ -3,8 +3,6 @@
 Source: Mesos src/slave/slave.cpp `subscribe`, `executorTerminated`, `registerExecutorTimeout`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

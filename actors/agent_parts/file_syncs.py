@@ -10,8 +10,6 @@ and repeats step 2. But a sync in a later boot proves nothing, so such a success
 agent's identity names the boot in which its containers have run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -3,8 +3,6 @@
 A container has whole cards, so the use of its cards counts as its own.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 

@@ -5,8 +5,6 @@ however many of its tasks read it. Each task then gets a directory of hard links
 container, and is deleted after the task's end.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 

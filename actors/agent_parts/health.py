@@ -10,8 +10,6 @@ and is killed if that lasts.
 A task is also lost, and has not failed, if it reaches a time limit of which a hanging disk has taken a good part.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 
 import msgspec

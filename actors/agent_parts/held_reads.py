@@ -5,8 +5,6 @@ is read again when the port reports a change, when the task ends, or when the ti
 restart, the readers notice the lost link and ask again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

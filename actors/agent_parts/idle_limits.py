@@ -8,8 +8,6 @@ The rules:
 4. A warning comes first, and the whole time that it names passes before the kill.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 import msgspec

@@ -2,8 +2,6 @@
 would have.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER, with_access
 from mesos_actor.actors.agent_parts.workload import Workload

@@ -3,8 +3,6 @@
 Source of the exit mapping: Mesos src/launcher/executor.cpp `reaped`; of the environment: docs/executor-http-api.md.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 

@@ -7,8 +7,6 @@ together use more than the budget, revocable tasks are preempted. That needs no 
 Source: Mesos docs/oversubscription.md (resource estimator and QoS controller).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """An agent's records of its checkpoint directories. checkpoints.py decides what happens to them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from mesos_actor.actors.actor import Context

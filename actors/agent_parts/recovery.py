@@ -6,8 +6,6 @@ containerizer does not reply for a long time (the launcher or Docker hangs), the
 state, launches nothing, and reports why. It sends updates for its tasks once their states are known.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from mesos_actor.actors.actor import SECOND_US, Context

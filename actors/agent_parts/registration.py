@@ -3,8 +3,6 @@
 Source: Mesos src/slave/slave.cpp `doReliableRegistration`, `registered`, `ping`, `pingTimeout`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

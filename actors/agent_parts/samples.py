@@ -1,7 +1,5 @@
 """Samples a metric of a running task when the leader asks. Nothing is stored or repeated: the leader asks again."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The environment variables that describe a container's share of its host: threads, GPUs and addresses. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A message leaves only when the records before it are on disk, so a message to it
 watches the writes that its tasks cause. It writes for the sake of a sample after a slow one, and when the leader asks.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.agent_parts.disk_pressure import CONDITION as DISK_FULL
 from mesos_actor.actors.agent_parts.file_syncs import FileSyncs

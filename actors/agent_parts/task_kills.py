@@ -13,8 +13,6 @@ persisted: a restarted agent finds the task KILLING and waits again, because the
 Source: Mesos src/slave/slave.cpp `killTask`, `shutdownExecutor`, `shutdownFramework`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from msgspec.structs import replace

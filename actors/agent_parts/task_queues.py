@@ -8,8 +8,6 @@ A success is reported only once its files are on disk. The next task does not wa
 success. The leader counts the resources for the earlier task until it hears of that task's end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
@@ -38,7 +36,7 @@ NOT_STARTED = "the task before it was not started"
 LAST_ENDS_US = 25_000
 """How long the first free slot of an array waits for the others, so that they are offered together."""
 
-Launcher = Callable[[Context, RunTasks, ContainerId], None]
+type Launcher = Callable[[Context, RunTasks, ContainerId], None]
 """A function that checks a request's only task, and launches it in the given container."""
 
 

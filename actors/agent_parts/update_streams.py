@@ -20,8 +20,6 @@ The acknowledgement of a non-terminal update may be persisted a little later (`u
 tasks. A crash in between causes one duplicate, which receivers must tolerate anyway.
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 import itertools

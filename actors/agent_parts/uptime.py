@@ -5,8 +5,6 @@ A message leaves only when the records before it are on disk. So a message to it
 records wait. Pings are answered without that wait, and carry the condition to the leader.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ be found after any restart. This needs no extra write: the last record of a task
 written before the end is reported, and remains after the task's own record is deleted.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice

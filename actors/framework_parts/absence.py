@@ -2,8 +2,6 @@
 waits for its failover timeout, then starts over, and leaves at once if the user interrupts it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mesos_actor.actors.actor import SECOND_US, Context

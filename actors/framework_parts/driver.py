@@ -7,8 +7,6 @@ re-registration and every 15 minutes (Mesos docs/reconciliation.md, src/sched/sc
 `offer_book`, `tracked_tasks`, `requests`, `absence`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from types import MappingProxyType
 

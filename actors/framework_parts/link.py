@@ -1,7 +1,5 @@
 """State shared by the parts of a framework driver: its identity, its master, and access to the author's callbacks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.actors.actor import Context

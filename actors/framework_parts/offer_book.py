@@ -1,7 +1,5 @@
 """Tracks a framework's offers until they are accepted, declined or rescinded."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.actors.actor import Context, handles

@@ -1,7 +1,5 @@
 """A framework's operations and file reads: each gets one reply, or is reported as unknown after a timeout."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

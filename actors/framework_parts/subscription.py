@@ -1,8 +1,6 @@
 """A framework's subscription: leader search, framework id and heartbeats; and its revive, suppress and demand requests,
 which are retried until the master confirms them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """A framework's non-terminal tasks: their updates, kills and reconciliation, and the shared fate of gangs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import takewhile
 

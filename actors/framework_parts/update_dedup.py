@@ -5,8 +5,6 @@ acknowledgements are cumulative). Memory is bounded: a duplicate that arrives af
 again, which receivers must tolerate after a restart anyway.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 MAX_REMEMBERED = 100_000

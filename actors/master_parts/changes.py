@@ -5,8 +5,6 @@ between two replies grows with the batch size: a busy master spends little of it
 replies at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

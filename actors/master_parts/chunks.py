@@ -4,21 +4,17 @@ An agent or a framework may have 100,000 tasks. While one is added or removed, e
 consistent. Code that could interfere with the remaining work checks `is_under_way`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import timer
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Node
 
-R = TypeVar("R")
-
-Chunks = Generator[None, Context, R]
+type Chunks[R] = Generator[None, Context, R]
 """A generator that ends each chunk with `ctx = yield`, and so resumes with the context of the new turn."""
-Subject = tuple[Literal["join", "lose", "remove"], AgentId | FrameworkId]
+type Subject = tuple[Literal["join", "lose", "remove"], AgentId | FrameworkId]
 """The subject of chunked work: an agent that registers or is lost, or a framework that is removed."""
 
 TASKS_PER_CHUNK = 2_000

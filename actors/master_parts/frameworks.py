@@ -4,8 +4,6 @@ Unlike in Mesos, frameworks and their failover deadlines are in the registry, so
 MESOS-4659). Source otherwise: Mesos src/master/master.cpp `subscribe`, `_failoverFramework`, `removeFramework`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from itertools import islice
 

@@ -13,8 +13,6 @@ another job's task:
 The ports of a service's stable identities are in the same record, for as long as that service exists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple

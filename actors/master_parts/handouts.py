@@ -4,8 +4,6 @@ checkpoints.py.
 A launch whose parts no host has goes back to its scheduler, which waits for the host or makes the files again.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 

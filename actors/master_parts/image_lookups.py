@@ -5,8 +5,6 @@ An agent asks the image's registry, since the client may neither reach that nor 
 client repeats its request until there is a result, so a new leader simply begins again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple

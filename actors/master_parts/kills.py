@@ -4,8 +4,6 @@ A framework resends a kill to the next leader. An operator retries until it gets
 has confirmed the request. Source: Mesos src/master/master.cpp `kill`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -9,8 +9,6 @@ an offer (a lost agent, a disconnected framework) also cancels the remaining lau
 Source: Mesos src/master/master.cpp `accept`, `_accept`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

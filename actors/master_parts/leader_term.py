@@ -4,8 +4,6 @@ The parts are created in dependency order: each receives the earlier parts that 
 ones (composition.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from mesos_actor.actors.actor import SECOND_US, Actor, Context

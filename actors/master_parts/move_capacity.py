@@ -4,8 +4,6 @@ The target may be full of batch tasks. The services' capacity is kept as those e
 the services stop only when all of it is there. The move's record has the capacity, so a new leader keeps it too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState

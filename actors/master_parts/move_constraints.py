@@ -2,8 +2,6 @@
 is, so a move to a forbidden host would stop the instance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from mesos_actor.actors.constraints import Site, check_move_target

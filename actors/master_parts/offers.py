@@ -5,8 +5,6 @@ An event (freed resources, a revive) triggers allocation in the same turn; the b
 Source: Mesos src/master/master.cpp `offer`, `decline`, `revive`, `suppress`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice

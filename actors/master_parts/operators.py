@@ -2,8 +2,6 @@
 and queries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

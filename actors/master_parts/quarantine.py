@@ -6,8 +6,6 @@ after a time, so that a repaired host returns by itself. Nothing is persisted: a
 (Spark: excludeOnFailure; Hadoop: blacklisting by job, then by cluster.)
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from dataclasses import dataclass, field
 from itertools import islice

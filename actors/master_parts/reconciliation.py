@@ -4,8 +4,6 @@ The replies are not reliable: they carry no update id. Unlike in Mesos, the repl
 Source: Mesos docs/reconciliation.md, src/master/master.cpp `reconcile`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import chain
@@ -36,7 +34,7 @@ has.
 """
 QUESTION_BYTES = 170
 """The memory of one task's queued reconciliation request, without the characters of its ids."""
-Question = tuple[TaskId, AgentId]
+type Question = tuple[TaskId, AgentId]
 ANSWERS_PER_TURN = 100
 """The most reconciliation answers sent in one turn; the rest follow in the next."""
 

@@ -5,8 +5,6 @@ preemption counts on it. If only a port was in use, every job is kept from that 
 each refusal in a row. Nothing is persisted: a new leader is refused once more.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.actors.master_parts.offers import Offers

@@ -6,8 +6,6 @@ lacks are dropped. Every operation and launch names the version of the resources
 out nothing that follows a lost operation. Source: Mesos src/master/master.cpp `_apply`, `updateOperationStatus`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

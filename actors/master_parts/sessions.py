@@ -3,8 +3,6 @@
 A framework's messages about tasks must not overtake their launch, which is processed in chunks if it is large.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from typing import Any
 

@@ -2,8 +2,6 @@
 executors.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles

@@ -1,7 +1,5 @@
 """The leader's own metrics: messages, allocations and registry writes in this term."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Sequence
 from heapq import nlargest, nsmallest
@@ -24,7 +22,7 @@ MAX_ROLES = 1_000
 MAX_SLOW_HOSTS = 100
 """The most hosts with slow disks that get a metric of their own."""
 
-FrameworkCounts = tuple[tuple[FrameworkId, dict[str, int]], ...]
+type FrameworkCounts = tuple[tuple[FrameworkId, dict[str, int]], ...]
 
 
 @runtime_checkable

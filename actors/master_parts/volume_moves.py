@@ -2,8 +2,6 @@
 state/move_rules.py. The files go from agent to agent (isolation/transfer); the leader only passes reports on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import msgspec

@@ -5,8 +5,6 @@ connected for many seconds, so an instance counts only if its host has just answ
 counts no instance whose host has not registered, and the schedulers ask again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

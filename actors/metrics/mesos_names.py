@@ -1,7 +1,5 @@
 """Apache Mesos' names of the message counters, which the leader keeps and the gateway exposes."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.messages import scheduler
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message

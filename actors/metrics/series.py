@@ -1,7 +1,5 @@
 """Prometheus series: their families, histograms, and the keys under which their values travel between processes."""
 
-from __future__ import annotations
-
 import json
 import re
 from bisect import bisect_left
@@ -13,7 +11,7 @@ from mesos_actor.protocol.resources.bundle import MILLI, Resources
 
 PREFIX = "mesos_actor_"
 """The prefix of the names of all our Prometheus metrics."""
-Metrics = dict[str, float]
+type Metrics = dict[str, float]
 """Values by name. A name is one of Apache Mesos, or a result of `series`."""
 BUCKETS_S = (0.0001, 0.00025, 0.001, 0.0025, 0.01, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0)
 """The upper bounds of the histograms' buckets."""

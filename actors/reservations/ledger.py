@@ -1,7 +1,5 @@
 """The master's view of one agent's reservations, volumes and operations."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.ids import Address

@@ -4,8 +4,6 @@ Disk that is reserved for one volume has the label `volume`, and is unreserved w
 Other reservations are left as they are.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.protocol.errors import InvalidInput

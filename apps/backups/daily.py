@@ -1,7 +1,5 @@
 """The leader's child process that writes today's backup, and deletes the oldest. It prints the path, or the failure."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import sys

@@ -10,8 +10,6 @@
 The history may be larger than memory, so each line has one page of its rows, and is written and read by itself.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

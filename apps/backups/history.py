@@ -1,7 +1,5 @@
 """Reads the history for a backup, from a master or from its disk, and restores it."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sqlite3

@@ -4,8 +4,6 @@ A child process does the work, so that neither a large history nor a directory o
 leader. The directory alone says which days are done, so a restart or a change of leader has nothing to recover.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

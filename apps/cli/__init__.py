@@ -2,8 +2,17 @@
 
 import gc
 import sys
+lazy import atexit
+lazy import os
+lazy import threading
+
+lazy import msgspec
 
 from mesos_actor.apps.resident.front import SERVED, hand_over
+lazy from mesos_actor._version import __version__
+lazy from mesos_actor.apps.cli.app import run
+lazy from mesos_actor.runtime import progress
+lazy from mesos_actor.runtime.standard_streams import OutputLost, guard_terminals, prepare
 
 GC_AFTER = 100_000
 """The number of new objects between two garbage collections. A start makes fewer, and nearly all of them stay
@@ -15,8 +24,6 @@ def main() -> None:
     """The entry point. Exits with a status of `Exit`."""
     hand_over("mesos-actor")
     if sys.argv[1:] and sys.argv[1] in SERVED["mesos-actor"]:
-        import os
-
         os._exit(run_to_the_end())
     run_here()
 
@@ -26,9 +33,6 @@ def run_to_the_end() -> int:
 
     The objects are not taken apart: that takes a twentieth of a command's time, and copies the resident's shared pages.
     """
-    import atexit
-    import threading
-
     try:
         run_here()
         status = 0
@@ -47,8 +51,6 @@ def run_to_the_end() -> int:
 def run_here() -> None:
     """Run the command of `sys.argv` in this process, and exit. Lost output is reported in one line, and changes the
     status only for commands whose sole job is to print."""
-    from mesos_actor.runtime.standard_streams import OutputLost, guard_terminals, prepare
-
     gc.set_threshold(GC_AFTER)
     prepare()
     guard_terminals()
@@ -69,24 +71,18 @@ def run_here() -> None:
 
 def _run(arguments: list[str]) -> None:
     if arguments in (["--version"], ["-V"]):
-        from mesos_actor._version import __version__
-
         print(f"mesos-actor {__version__}")
         return
-    from mesos_actor.runtime import progress
-
     progress.enable()
-    import_msgspec()
-    from mesos_actor.apps.cli.app import run
-
+    _import_msgspec()
     run(arguments)
 
 
-def import_msgspec() -> None:
+def _import_msgspec() -> None:
     """Keep msgspec from importing its optional `typing_extensions`, which takes 3 ms."""
     if "typing_extensions" not in sys.modules:
         sys.modules["typing_extensions"] = None  # type: ignore[assignment]
         try:
-            import msgspec  # noqa: F401
+            _ = msgspec
         finally:
             del sys.modules["typing_extensions"]

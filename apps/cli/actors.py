@@ -1,8 +1,6 @@
 """Commands for users' actors: actors list|stop."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from typer import Argument, Option
 
@@ -13,10 +11,8 @@ from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.jobs.summary import submitted_kind
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.runtime.connection import Connection, new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-
+lazy from mesos_actor.features.user_actors.frames import Stop
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 Namespace = Annotated[str, Option(help="Only this namespace: its name, or the id of its job.")]
 ACTORS = (
@@ -49,8 +45,6 @@ def stop(
     cluster: Connection = CLUSTER,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""
-    from mesos_actor.features.user_actors.frames import Stop
-
     found = [row["framework_id"] for row in _actors(cluster, namespace) if row["name"] == name]
     if not found:
         raise NotFound(f"there is no actor {name!r}; see: mesos-actor actors list")

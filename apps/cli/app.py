@@ -3,8 +3,6 @@
 Each command is imported and built at its first use, and only once. Errors become one line and an exit status here.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -22,6 +20,11 @@ from mesos_actor.apps.cli.plain_values import convert_plainly, skip_absent_help
 from mesos_actor.apps.resident.front import OFF_VARIABLE
 from mesos_actor.apps.terminal.signatures import Command
 from mesos_actor.runtime.progress import notices_to
+lazy from mesos_actor.apps.cli.completion import complete_command, complete_line
+lazy from mesos_actor.apps.cli.guidance.about import print_version
+lazy from mesos_actor.apps.cli.guidance.guesses import answer_guess
+lazy from mesos_actor.apps.cli.guidance.help_pages import write_overview, write_parameters, write_subcommands
+lazy from mesos_actor.apps.daemon.config import known_variables
 
 CLIENT_VARIABLES = {
     *("MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"),
@@ -65,13 +68,9 @@ class _Program(_PlainHelp, TyperGroup):
     """`mesos-actor` itself. It lists its commands from their table, so that it need not build them."""
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
-        from mesos_actor.apps.cli.guidance.help_pages import write_overview
-
         write_overview(ctx, formatter)
 
     def shell_complete(self, ctx: Any, incomplete: str) -> list[Any]:
-        from mesos_actor.apps.cli.completion import complete_command
-
         if incomplete.startswith("-"):
             return super().shell_complete(ctx, incomplete)
         return complete_command({name: entry.summary for name, entry in COMMANDS.items()}, incomplete)
@@ -93,8 +92,6 @@ class _Subcommands(_PlainHelp, TyperGroup):
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
-        from mesos_actor.apps.cli.guidance.help_pages import write_subcommands
-
         write_subcommands(self.commands, formatter)
 
 
@@ -106,8 +103,6 @@ class _Leaf(_PlainHelp, TyperCommand):
         return super().parse_args(ctx, args)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
-        from mesos_actor.apps.cli.guidance.help_pages import write_parameters
-
         write_parameters(ctx, formatter)
 
 
@@ -130,8 +125,6 @@ def _root(
     version: Annotated[bool, typer.Option("--version", "-V", help="Print the version and exit.")] = False,
 ) -> None:
     if version:
-        from mesos_actor.apps.cli.guidance.about import print_version
-
         print_version()
         raise typer.Exit
 
@@ -165,8 +158,6 @@ def _check_environment() -> None:
     if "MESOS_CONTAINER_ID" in os.environ:  # in a task, where agents and schedulers set others with our prefix
         return
     if any(name.startswith("MESOS_ACTOR_") and name not in CLIENT_VARIABLES for name in os.environ):
-        from mesos_actor.apps.daemon.config import known_variables
-
         known_variables(os.environ)
 
 
@@ -180,8 +171,6 @@ def _invoke(words: list[str]) -> None:
         if ended.exit_code:
             sys.exit(ended.exit_code)
     except _TYPER_ERROR as error:
-        from mesos_actor.apps.cli.guidance.guesses import answer_guess
-
         # The message names the option; the usual usage block would distract from it.
         fail(answer_guess(words) or error.format_message(), error.exit_code)
 
@@ -189,8 +178,6 @@ def _invoke(words: list[str]) -> None:
 def run(arguments: list[str]) -> None:
     """Run one command line; ends the process with its status."""
     if COMPLETE_VARIABLE in os.environ:
-        from mesos_actor.apps.cli.completion import complete_line
-
         complete_line(command_tree())
 
     with exit_on_error(), notices_to(lambda text: note(f"mesos-actor: {text}")):

@@ -1,7 +1,5 @@
 """The table of all commands. A command's module is imported only when it is called."""
 
-from __future__ import annotations
-
 import importlib
 from typing import NamedTuple
 

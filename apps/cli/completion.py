@@ -3,8 +3,6 @@
 A parameter gets completion by its name (see `SOURCES`), so a command needs no code for it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
@@ -12,28 +10,26 @@ import time
 from collections.abc import Callable, Iterable
 from itertools import groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING, Annotated, Any, Generic, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 from typer import Argument, BadParameter
 from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
 from typer.core import TyperGroup
 
 from mesos_actor.apps.cli.options import COMPLETE_VARIABLE
-from mesos_actor.apps.terminal.table import RowT
+from mesos_actor.apps.terminal.table import Row
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.protocol.rows.cluster import RoleRow
+lazy from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.runtime.client import Client
 
-if TYPE_CHECKING or BadParameter.__module__.startswith("typer."):
+if BadParameter.__module__.startswith("typer."):
     from typer._click.shell_completion import CompletionItem
 else:  # older releases of Typer have no copy of Click
-    from click.shell_completion import CompletionItem
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.cluster import RoleRow
-    from mesos_actor.protocol.rows.hosts import HostRow
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
-    from mesos_actor.runtime.client import Client
+    from click.shell_completion import CompletionItem  # type: ignore[import-not-found, no-redef]
 
 
 TIMEOUT_S = 1.5
@@ -46,7 +42,7 @@ line unquoted.
 """
 
 
-class CompletionSource(NamedTuple, Generic[RowT]):
+class CompletionSource[RowT: Row = Any](NamedTuple):
     """A source of names for shell completion: a query, and a function that returns the names in one of its rows."""
 
     query: str

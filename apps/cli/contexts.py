@@ -1,7 +1,5 @@
 """The `context` commands, which choose among the clusters that this user has joined."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from typing import Annotated

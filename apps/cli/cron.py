@@ -1,9 +1,7 @@
 """Commands for cron jobs: cron apply|list|history|trigger|backfill|suspend|resume|remove."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from typer import Argument, Option
 
@@ -20,9 +18,11 @@ from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 from mesos_actor.runtime.connection import Connection, new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.backfills import Backfill
+lazy from mesos_actor.apps.cli.submission.apply import apply_as
+lazy from mesos_actor.features.job_client.file_kinds import FileKind
+lazy from mesos_actor.features.job_client.shell.backfills import await_backfill, cancel_backfill, start_backfill
+lazy from mesos_actor.features.job_client.shell.submitting.applying import Options
+lazy from mesos_actor.protocol.rows.backfills import Backfill
 
 Name = Annotated[str, Argument(help="The cron job's name or number.")]
 CRON_JOBS = (
@@ -82,10 +82,6 @@ def apply(
       name = "build"
       command = ["python3", "/srv/report.py"]
     """
-    from mesos_actor.apps.cli.submission.apply import apply_as
-    from mesos_actor.features.job_client.file_kinds import FileKind
-    from mesos_actor.features.job_client.shell.submitting.applying import Options
-
     apply_as(FileKind.CRON_JOB, cluster, file, Options(role))
 
 
@@ -136,8 +132,6 @@ def backfill(
       mesos-actor cron backfill report --since 30d --max-running 3 --wait
       mesos-actor cron backfill report 2026-12-24 --again
     """
-    from mesos_actor.features.job_client.shell.backfills import await_backfill, cancel_backfill, start_backfill
-
     if cancel and (time or since or until or again or wait or dry_run or as_json or max_running != 1):
         raise InvalidInput("--cancel ends all backfills of the job; leave out the time and the other options")
     if wait and dry_run:

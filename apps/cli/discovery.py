@@ -1,7 +1,5 @@
 """Commands for service discovery."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence
@@ -20,6 +18,8 @@ from mesos_actor.features.jobs.summary import kind_of
 from mesos_actor.protocol.ids import qualified_name
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.features.dns.shell.endpoints import EndpointCache
+lazy from mesos_actor.features.dns.shell.server import Zone, serving
 
 COLUMNS = (
     Column("ADDRESS", "address"),
@@ -96,8 +96,6 @@ def dns(
     SERVICE.mesos has A and AAAA records, and _SERVICE._tcp.mesos has SRV records with the ports. 0.SERVICE.mesos
     is one instance, and all.SERVICE.mesos every instance, ready or not.
     """
-    from mesos_actor.features.dns.shell.endpoints import EndpointCache
-    from mesos_actor.features.dns.shell.server import Zone, serving
 
     async def serve(client: Client) -> None:
         cache = EndpointCache(partial(refreshed, client, with_parents=True), lambda text: note(f"mesos-actor: {text}"))

@@ -1,7 +1,5 @@
 """The `events` command, and the text of events and hosts that `why` and `drain` share."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re
@@ -11,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from typer import BadParameter, Option
 
@@ -26,10 +24,8 @@ from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.moments import period_us
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.explanations import HostHolder
-
+lazy from mesos_actor.protocol.messages.events import TOPIC_OF
+lazy from mesos_actor.protocol.rows.explanations import HostHolder
 
 POLL_S = 0.3
 """The pause between two queries of `poll`."""
@@ -55,8 +51,6 @@ def events(
 ) -> None:
     """List the cluster's events: changes of masters, hosts and jobs, and tasks that did not finish, with their
     causes."""
-    from mesos_actor.protocol.messages.events import TOPIC_OF
-
     kinds = {*TOPIC_OF, *(kind.partition("-")[0] for kind in TOPIC_OF)}
     by_word = {_shown_kind(known): known for known in kinds}
     prefix = by_word.get(choice(*sorted(by_word))(_shown_kind(kind.lower())), "")

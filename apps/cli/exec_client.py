@@ -1,7 +1,5 @@
 """The commands that act in a running task: `exec`, `attach`, `forward`, `signal`, `ssh-config` and `ssh-proxy`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -9,7 +7,7 @@ import signal
 import socket
 from collections.abc import AsyncIterator
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from typer import Argument, Option
 
@@ -47,9 +45,10 @@ from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import agent_of, send_signal
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.loop_signals import loop_signals, without_double_sigterms
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.apps.cli.views.why_view import waiting_reason
+lazy from mesos_actor.features.commands.shell.forwarding import Forwarder
+lazy from mesos_actor.features.commands.shell.ssh.server import serve_standard_streams
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 LOOK_S = 2.0
 """The interval at which the ssh proxy checks whether a waiting job runs."""
@@ -120,7 +119,6 @@ def forward_command(
     Forwarding needs only the masters' port, and the same rights as `exec`. When the instance is replaced or moves, new
     connections go to the new instance. Every user of this machine can connect to the address.
     """
-    from mesos_actor.features.commands.shell.forwarding import Forwarder
 
     async def serve(client: Client) -> None:
         target = await resolve(client, name, job)
@@ -158,7 +156,6 @@ def ssh_proxy_command(
     """Wait until a job runs, and serve SSH for it on standard input and output. ssh runs this; see `ssh-config`."""
     if os.isatty(0):
         raise InvalidInput("only ssh runs this command; set that up with: mesos-actor ssh-config >> ~/.ssh/config")
-    from mesos_actor.features.commands.shell.ssh.server import serve_standard_streams
 
     async def serve(client: Client) -> None:
         task = await _wait_for_task(client, address.removesuffix(SUFFIX))
@@ -198,8 +195,6 @@ async def _wait_for_task(client: Client, name: str) -> TaskRow:
 
 async def _waiting_reason(client: Client, target: JobTarget) -> str:
     """Return why the target waits. Raises NotFound if the target is an instance that has ended or does not exist."""
-    from mesos_actor.apps.cli.views.why_view import waiting_reason
-
     job = await find_job(client, target.job["framework_id"])
     if target.part and "progress" in job and job["progress"]["running"] and not count_waiting(job["progress"]):
         await chosen_tasks(client, target, must_run=True)

@@ -1,7 +1,5 @@
 """The exit statuses of all commands, in one table; docs/reference/cli.md is made from it."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import signal

@@ -3,13 +3,10 @@
 A task's output is escaped on a terminal if there is an access table and the task is another principal's.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from mesos_actor.features.job_client.shell.finding.names import find_task
 from mesos_actor.features.job_client.shell.outputs.copying import read_pieces
@@ -18,7 +15,7 @@ from mesos_actor.runtime.clients.agent_client import SandboxClient
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.escaping import Escaper
 
-Filter = Callable[[int, bytes], bytes]
+type Filter = Callable[[int, bytes], bytes]
 """A function that returns the bytes to write to a descriptor for a piece of output."""
 
 
@@ -47,10 +44,7 @@ async def _is_foreign(client: Client, framework_id: str) -> bool:
     return owners != [table.get("asker")]
 
 
-T = TypeVar("T")
-
-
-def in_sandbox(cluster: Connection, task: str, job: str, work: Callable[[SandboxClient], Awaitable[T]]) -> T:
+def in_sandbox[T](cluster: Connection, task: str, job: str, work: Callable[[SandboxClient], Awaitable[T]]) -> T:
     """Return the result of `work` in the sandbox of the task that the words mean; see `names.find_task`."""
 
     async def find(client: Client) -> T:

@@ -1,7 +1,5 @@
 """`mesos-actor files`: commands that read a task's sandbox during or after its run, and delete a job's files."""
 
-from __future__ import annotations
-
 import stat
 from typing import Annotated
 
@@ -28,6 +26,8 @@ from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.clients.agent_client import SandboxClient, check_path
 from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.actors.master_parts.problems.problem import counted
+lazy from mesos_actor.features.job_client.shell.deleting import delete_files
 
 COLUMNS = (
     Column("MODE", lambda row: stat.filemode(row["mode"])),
@@ -121,9 +121,6 @@ def delete(
     This deletes the sandboxes of the job and its reruns, with their logs, their checkpoints, and the results that the
     masters have saved. Volumes and fetched files stay. Only the job's owner and an operator may.
     """
-    from mesos_actor.actors.master_parts.problems.problem import counted
-    from mesos_actor.features.job_client.shell.deleting import delete_files
-
     deleted = cluster.call(lambda client: delete_files(client, job))
     tasks = counted(deleted.on_hosts, "task")
     checkpoints = f"{counted(deleted.checkpoints, 'checkpoint')} and " if deleted.checkpoints else ""

@@ -1,7 +1,5 @@
 """`mesos-actor logs`: the output of a task, or of all tasks of a job, straight from their hosts."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from datetime import datetime

@@ -4,8 +4,6 @@ A command that talks to a cluster has the parameter `cluster: Connection = CLUST
 --key-dir, --context, --insecure and --timeout.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -20,6 +18,7 @@ from mesos_actor.protocol.durations import exact_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.connection import Connection
 lazy from mesos_actor.runtime.chosen_cluster import printing_on_cluster
+lazy from mesos_actor.runtime.credentials import default_masters, existing_context, stored_masters
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
 """The variable that the script of `mesos-actor completion` sets when the shell requests completions."""
@@ -172,8 +171,6 @@ def _connection(context_name: str, **fields: Any) -> Connection:
     cluster = Connection(**fields)
     if not context_name:
         return cluster
-    from mesos_actor.runtime.credentials import default_masters, existing_context, stored_masters
-
     if cluster.key_dir not in ("", os.environ.get("MESOS_ACTOR_KEY_DIR")):
         raise BadParameter("--context and --key-dir both name the keys; give one of them")
     cluster = cluster._replace(key_dir=(directory := existing_context(context_name)))

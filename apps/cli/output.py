@@ -1,29 +1,26 @@
 """Output of the command line: tables for people, JSON for programs, one line for an error."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NoReturn
+from typing import Any, NoReturn
+lazy from pathlib import Path
 
 from mesos_actor.apps.terminal.cells import age as age
 from mesos_actor.apps.terminal.cells import printable as printable
 from mesos_actor.apps.terminal.cells import size as size
 from mesos_actor.apps.terminal.style import Style
 from mesos_actor.runtime.standard_streams import complain
-lazy from mesos_actor.apps.terminal.table import VIEW, RowT, sorted_rows
+lazy from mesos_actor.apps.terminal.table import VIEW, sorted_rows
 lazy from mesos_actor.apps.terminal.table import Column as Column
 lazy from mesos_actor.apps.terminal.table import Row as Row
 lazy from mesos_actor.apps.terminal.table import table_lines as table_lines
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from mesos_actor.protocol.rows.jobs import Applied
+lazy from mesos_actor.protocol.rows.jobs import Applied
 
 
-def print_rows(rows: Sequence[RowT], columns: Sequence[Column[RowT]], as_json: bool, empty: str) -> None:
+def print_rows[RowT: Row = Any](
+    rows: Sequence[RowT], columns: Sequence[Column[RowT]], as_json: bool, empty: str
+) -> None:
     """Print rows as a table that fits the terminal, or with `as_json` as one JSON array. No rows: `empty` on standard
     error, and nothing (or `[]`) on standard output. Follows the options that `listing` adds to a command."""
     view = VIEW.get()

@@ -1,7 +1,5 @@
 """The command `page`, which serves the cluster's web page on this host."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated
 
@@ -14,6 +12,7 @@ from mesos_actor.protocol.keys import LINK_VALID_MS, SESSION_VALID_MS, secret_di
 from mesos_actor.protocol.messages.access import SignIn
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.credentials import credentials
+lazy from mesos_actor.features.page.shell.process import serve
 
 DEFAULT_PORT = 8050
 """The port on which `page` listens by default."""
@@ -39,9 +38,6 @@ def page(
             )
         _print_link(cluster)
         return
-
-    # Imported here, since --help and --link load this module too, and need no aiohttp.
-    from mesos_actor.features.page.shell.process import serve
 
     def show(address: str) -> None:
         print(address, flush=True)

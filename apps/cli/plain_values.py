@@ -5,8 +5,6 @@ time. It has no public way around that, so this module replaces the method `proc
 still parses the line, converts all other values and words every error. If it renames the method, ours is never called.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from functools import partial
@@ -16,7 +14,7 @@ from typer import BadParameter
 
 from mesos_actor.apps.terminal.signatures import Command, parameters_of
 
-Convert = Callable[[Any, Any], Any]
+type Convert = Callable[[Any, Any], Any]
 """Typer's `process_value`: takes a context and a value, and returns what the command gets."""
 
 _TEXTS = (str | None, list[str], list[str] | None)

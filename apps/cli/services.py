@@ -1,13 +1,12 @@
 """Commands for services: everything under `service`."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path
 from typing import Annotated
 
 from typer import Argument, Option
+lazy import tomli_w
 
 from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, OfJob, Subcommands, whole
 from mesos_actor.apps.cli.output import Column, Row, note, print_rows, printable
@@ -31,6 +30,11 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.apps.cli.submission.apply import apply_as
+lazy from mesos_actor.features.job_client.file_kinds import FileKind
+lazy from mesos_actor.features.job_client.shell.submitting.applying import Options
+lazy from mesos_actor.features.jobs.marathon import import_marathon
+lazy from mesos_actor.runtime.user_text import read_argument
 
 SERVICES = (
     Column("SERVICE", "name"),
@@ -86,10 +90,6 @@ def apply(
       cpus = 0.5
       ports = 1
     """
-    from mesos_actor.apps.cli.submission.apply import apply_as
-    from mesos_actor.features.job_client.file_kinds import FileKind
-    from mesos_actor.features.job_client.shell.submitting.applying import Options
-
     apply_as(FileKind.SERVICE, cluster, file, Options(role, wait, dry_run))
 
 
@@ -277,11 +277,6 @@ def import_file(
     \b
     Example: mesos-actor service import app.json > app.toml
     """
-    import tomli_w
-
-    from mesos_actor.features.jobs.marathon import import_marathon
-    from mesos_actor.runtime.user_text import read_argument
-
     text = read_argument(file)
     try:
         content, notes = import_marathon(json.loads(text))

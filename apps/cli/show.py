@@ -2,7 +2,8 @@
 
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
+lazy from datetime import datetime
 
 import msgspec
 from typer import Argument, BadParameter, Option
@@ -21,13 +22,27 @@ from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.task_state import JOB_STATES, TaskState, is_terminal
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.report.record import JobReport
-    from mesos_actor.protocol.rows.explanations import Explanation
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.apps.cli.views.curve_view import describe_quiet_tasks
+lazy from mesos_actor.apps.cli.views.job_view import (
+    JOBS,
+    describe_job,
+    describe_task,
+    print_job,
+    print_task,
+    with_history,
+)
+lazy from mesos_actor.apps.cli.views.queue_view import SHARES
+lazy from mesos_actor.apps.cli.views.top_view import COLUMNS, show_live, take_sample
+lazy from mesos_actor.apps.cli.views.why_view import print_answer
+lazy from mesos_actor.features.job_client.shell.finding.listing import list_jobs
+lazy from mesos_actor.features.job_client.shell.finding.report import read_report
+lazy from mesos_actor.features.job_client.shell.submitting.definitions import read_definition
+lazy from mesos_actor.features.jobs.report.record import JobReport
+lazy from mesos_actor.features.jobs.selection import JobSelection
+lazy from mesos_actor.protocol.rows.explanations import Explanation
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.runtime.moments import period_us
 
 MAX_ENDED = 20
 """The most ended jobs that `jobs` lists by default."""
@@ -91,10 +106,6 @@ def jobs(
 
     Example: mesos-actor jobs --mine --state failed --since 12h
     """
-    from mesos_actor.apps.cli.views.job_view import JOBS, with_history
-    from mesos_actor.features.job_client.shell.finding.listing import list_jobs
-    from mesos_actor.features.jobs.selection import JobSelection
-
     if mine and owner:
         raise BadParameter("--mine and --owner both choose the owner; leave one out")
     if mine:
@@ -121,10 +132,6 @@ def _period_us(since: str, until: str) -> tuple[int, int]:
     if not since and not until:
         return 0, 0
 
-    from datetime import datetime
-
-    from mesos_actor.runtime.moments import period_us
-
     since_us, until_us = period_us(since, until, datetime.now())
     return max(0, since_us), max(1, round(until_us)) if until else 0
 
@@ -150,8 +157,6 @@ def show(
 
     Example: mesos-actor show sweep
     """
-    from mesos_actor.apps.cli.views.job_view import describe_job, describe_task, print_job, print_task
-
     if definition and as_json:
         raise BadParameter("--definition prints a job file; leave out --json")
     target = cluster.ask(lambda client: resolve(client, name, job))
@@ -172,8 +177,6 @@ def show(
 
 
 def _print_definition(cluster: Connection, job: JobRow) -> None:
-    from mesos_actor.features.job_client.shell.submitting.definitions import read_definition
-
     content = read_definition(cluster, job)
     if not sys.stdout.isatty():
         sys.stdout.buffer.write(content)
@@ -263,8 +266,6 @@ def shares(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
     The lowest sum of SHARE and PAST USE, divided by WEIGHT, has rank 1: among sibling roles, and among a role's users.
     """
-    from mesos_actor.apps.cli.views.queue_view import SHARES
-
     print_rows(cluster.query("shares"), SHARES, as_json, "nobody has used the cluster")
 
 
@@ -291,8 +292,6 @@ def why(
     if as_json:
         print_rows(rows, (), as_json=True, empty="")
         return
-    from mesos_actor.apps.cli.views.why_view import print_answer
-
     first = rows[0]
     report = _report_of_failures(cluster, first) if first["kind"] == "framework" else None
     if report and first["kind"] == "framework" and has_ended(first) and not in_full:
@@ -327,8 +326,6 @@ def _print_quiet_tasks(cluster: Connection, rows: Sequence[Explanation]) -> None
     if not running:
         return
 
-    from mesos_actor.apps.cli.views.curve_view import describe_quiet_tasks
-
     for line in cluster.call(lambda client: describe_quiet_tasks(client, running)):
         print(line)
 
@@ -338,8 +335,6 @@ def _report_of_failures(cluster: Connection, job: JobRow) -> JobReport | None:
     is_untroubled = state_of(job) == "finished" or ("progress" in job and not job["progress"]["failed"])
     if is_untroubled and kind_of(job) != "service" and AGAIN_LABEL not in job["labels"]:
         return None
-
-    from mesos_actor.features.job_client.shell.finding.report import read_report
 
     report = cluster.call(lambda client: read_report(client, job))
     return report if report.state == "failed" or any(group.state == "failed" for group in report.failures) else None
@@ -377,8 +372,6 @@ def top(
     cluster: Connection = CLUSTER,
 ) -> None:
     """A live view of the running tasks and what they use, busiest first. q or Ctrl-C ends it."""
-    from mesos_actor.apps.cli.views.top_view import COLUMNS, show_live, take_sample
-
     sort_keys(COLUMNS, sort)
     view = View(bool(output), sort)
     if once or not sys.stdout.isatty():

@@ -1,7 +1,5 @@
 """The commands `sim` and `replay`, which run simulated clusters."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

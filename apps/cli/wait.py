@@ -1,14 +1,12 @@
 """The command `mesos-actor wait`, which waits for jobs to end and fetches their output files."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import msgspec
 from typer import Argument, Option
@@ -28,10 +26,9 @@ from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import Activity, activity
 from mesos_actor.runtime.standard_streams import say
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.report.record import JobReport
-    from mesos_actor.protocol.rows.jobs import AwaitedJob, JobRow
+lazy from mesos_actor.features.job_client.shell.finding.report import read_report
+lazy from mesos_actor.features.jobs.report.record import JobReport
+lazy from mesos_actor.protocol.rows.jobs import AwaitedJob, JobRow
 
 REPORT_S = 10.0
 """The least interval between the progress lines of `wait` without a terminal. A line is printed only if the progress
@@ -109,8 +106,6 @@ def _outcome_of(job: JobRow) -> str:
 def _report_of_failure(cluster: Connection, job: JobRow) -> JobReport | None:
     if state_of(job) != "failed":
         return None
-    from mesos_actor.features.job_client.shell.finding.report import read_report
-
     try:
         return cluster.call(partial(read_report, job=job))
     except MesosActorError as error:  # the exit status must still be that of the job

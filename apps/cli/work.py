@@ -1,9 +1,7 @@
 """Commands for work that has begun: cancel, kill, and those that change a batch."""
 
-from __future__ import annotations
-
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
@@ -36,9 +34,9 @@ from mesos_actor.protocol.task_state import HELD_BY_RESTORE
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.moments import unix_time_s
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.features.job_client.shell.admitting.time_limits import ask_time_limit
+lazy from mesos_actor.features.jobs.specs.jobs import batch_spec
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 
 def cancel(
@@ -209,9 +207,6 @@ def requeue(
 
 def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
     """Raise InvalidInput if the operator does not allow this limit for all groups of the batch."""
-    from mesos_actor.features.job_client.shell.admitting.time_limits import ask_time_limit
-    from mesos_actor.features.jobs.specs.jobs import batch_spec
-
     limit_ms = duration_ms(text, "time_limit")
     request = TimeRequest(Needs(Role(job["roles"][0]), Resources()), limit_ms, framework_id=job["framework_id"])
     if not submitted_kind(job):  # a `run` stores no definition, so the leader judges by its demand

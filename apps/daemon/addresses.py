@@ -1,11 +1,11 @@
 """The address that a process announces: how it is found, and how an agent follows its changes."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket
 from collections.abc import Callable, Iterable, Iterator
+
+lazy import psutil
 
 from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, Principal, host_of, local
@@ -62,8 +62,6 @@ def outward_address() -> str:
 
 def _outward_addresses() -> Iterator[str]:
     yield from map(source_towards, _ELSEWHERE)
-    import psutil
-
     running = {name for name, link in psutil.net_if_stats().items() if link.isup}
     found = [address for name, some in psutil.net_if_addrs().items() if name in running for address in some]
     for family in (socket.AF_INET, socket.AF_INET6):

@@ -1,7 +1,5 @@
 """Assembly of an agent: its store, containerizer, other ports and actor. A master does not import this module."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
@@ -9,7 +7,6 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -59,6 +56,11 @@ from mesos_actor.runtime.work_directory import location_of
 from mesos_actor.transport import master_list
 from mesos_actor.transport.security import Keys, user_key_dir
 from mesos_actor.transport.zmq import ZmqTransport
+lazy from mesos_actor.apps.daemon.agent_http import AgentHttp
+lazy from mesos_actor.features.workers.shell.eviction import free_environments
+lazy from mesos_actor.isolation.cgroups import host as cgroup_host
+lazy from mesos_actor.isolation.cgroups.cgroup import CgroupError
+lazy from mesos_actor.isolation.images.store import free_images
 
 LOCK_ENDING = ".lock"
 """The suffix of a store's lock file."""
@@ -109,15 +111,9 @@ def _set_aside(path: Path) -> None:
         os.close(lock)
 
 
-if TYPE_CHECKING:
-    from mesos_actor.apps.daemon.agent_http import AgentHttp
-
-
 def isolation_of(config: StartConfig, has_master: bool) -> Choice:
     """Choose the task isolation. Raises ConfigError."""
-    from mesos_actor.isolation.cgroups.host import find
-
-    missing = () if config.isolation == "process" else find(config.cgroup_root).missing
+    missing = () if config.isolation == "process" else cgroup_host.find(config.cgroup_root).missing
     # An ordinary user rarely has a cgroup to manage. Root, or whoever names a cgroup, expects limits.
     is_personal = os.geteuid() != 0 and not config.cgroup_root
     choice = choose(config.isolation, may_fall_back=has_master or is_personal, missing=missing)
@@ -170,8 +166,6 @@ class AgentAssembly:
             wrap_session=wrap_session,
         )
         if config.http:
-            from mesos_actor.apps.daemon.agent_http import AgentHttp
-
             self.http = AgentHttp(runtime, config, work_dir, keys, listen, self._executor_keys.valid)
         runtime.add_port("containerizer", KeyTrackingContainerizer(containers, self._executor_keys))
         caches = (self.downloads.free, partial(_free_images, work_dir), partial(_free_environments, work_dir))
@@ -247,8 +241,6 @@ class AgentAssembly:
 
     def _containerizer(self, isolation: str, work_dir: Path, resources: Resources, gpus: GpuSelection) -> Containerizer:
         """Build the default containerizer together with any others that are configured. Raises ConfigError."""
-        from mesos_actor.isolation.cgroups.cgroup import CgroupError
-
         settings = self.config.agent_settings()
         hidden = self._hidden(resources)
         config = ContainerizerConfig(
@@ -328,12 +320,8 @@ def _free_images(work_dir: Path, missing_bytes: int) -> bool:
     if not (work_dir / "images").exists():
         return False
 
-    from mesos_actor.isolation.images.store import free_images
-
     return free_images(work_dir / "images", missing_bytes)
 
 
 def _free_environments(work_dir: Path, missing_bytes: int) -> bool:
-    from mesos_actor.features.workers.shell.eviction import free_environments
-
     return free_environments(work_dir, missing_bytes)

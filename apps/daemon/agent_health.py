@@ -1,7 +1,5 @@
 """Chooses the checks of an agent's host from its settings, for the daemon and for `start --check`."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from pathlib import Path
@@ -20,6 +18,7 @@ from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
 from mesos_actor.protocol.messages.health import GPU_INTERVAL_US
 from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.runtime.config_values import refused
+lazy from mesos_actor.isolation.linux import network_key
 
 MAX_DECLARED_GPUS = 4_096
 """The most GPUs in a host's `resources`. The agent keeps a name and a state for each."""
@@ -61,8 +60,6 @@ def built_in_checks(config: StartConfig, work_dir: Path) -> list[Check]:
     checks: list[Check] = [partial(check_noexec, work_dir.absolute()), InterpreterCheck()]
     host = NetworkHost()
     if os.geteuid() == 0 and not host.missing():
-        from mesos_actor.isolation.linux import network_key
-
         plan = NetworkPlan(network_key(work_dir), config.container_subnet, host.has_ipv6())
         checks.append(partial(check_firewall, host, plan.prefix, plan.subnet))
     return checks

@@ -1,7 +1,5 @@
 """The ports and the actor of an agent with `--http on`. An agent without it does not import this module."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The agent's port `keys`: admits the users that the leader names, and lets a joined agent follow a rotation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from mesos_actor.protocol.errors import SecurityError

@@ -4,8 +4,6 @@ Several hosts may mount one home, so each host gets a directory there, which is 
 directory describes the machine, so that a host finds its directory again under a new name.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import socket

@@ -1,7 +1,5 @@
 """The process of an ephemeral agent: a work directory of its own, its end time, and the cleanup after it."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

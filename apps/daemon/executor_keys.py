@@ -1,7 +1,5 @@
 """The keys of an agent's executors: which ones the agent accepts, and how executors learn a new key of the agent."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,7 +1,5 @@
 """The greeting and the warnings that a starting daemon prints for its user."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -1,11 +1,8 @@
 """Opens the transport of a cluster process: chooses its address and port, and explains failed handshakes."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from mesos_actor.apps.daemon.addresses import first_address
 from mesos_actor.apps.daemon.greeting import OPENED_FILE
@@ -24,10 +21,8 @@ from mesos_actor.transport.security import Keys, load_keys, user_key, user_key_d
 from mesos_actor.transport.settings import MASTER_TRANSPORT
 from mesos_actor.transport.transport import Deliver, LinkLost
 from mesos_actor.transport.zmq import ZmqTransport
-
-if TYPE_CHECKING:
-    from mesos_actor.features.gateway.shell.port_sharing.shared_port import SharedPort
-
+lazy from mesos_actor.features.gateway.shell.port_sharing.shared_port import SharedPort
+lazy from mesos_actor.features.gateway.shell.tls import Tls
 
 DEFAULT_AGENT_PORT = 5052
 """The port on which an agent tries to listen by default."""
@@ -99,8 +94,6 @@ class Listener:
     def _open_at(self, deliver: Deliver, lost: LinkLost, listen: str, advertise: str) -> ZmqTransport:
         behind = ""
         if self.part.role != "agent":
-            from mesos_actor.features.gateway.shell.port_sharing.shared_port import SharedPort
-
             self.close_shared_port()  # left over from a start that failed on a full disk
             self.shared_port = SharedPort(listen, self.log, serves_http=self.config.http)
             listen = f"{listen.rpartition(':')[0]}:{self.shared_port.port}"
@@ -209,8 +202,6 @@ def keys_of(config: StartConfig, role: str) -> Keys:
 def check_certificate(config: StartConfig) -> None:
     """Raise ConfigError if the gateway is to serve TLS and could not. Its own process would fail again and again."""
     if config.http_tls != "off":
-        from mesos_actor.features.gateway.shell.tls import Tls
-
         try:
             Tls(config.key_dir or user_key_dir(), required=False)
         except ConfigError as error:

@@ -1,7 +1,5 @@
 """Assembly of a master: its ports, its actor and its gateway. An agent does not import this module."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes
@@ -64,6 +62,7 @@ from mesos_actor.transport import master_list
 from mesos_actor.transport.routing.routes import begin_connect
 from mesos_actor.transport.security import Keys, published_text
 from mesos_actor.transport.zmq import ZmqTransport
+lazy from mesos_actor.features.history.shell.otlp import TaskTracer, http_exporter
 
 
 class TimedCore(SchedulerCore):
@@ -319,15 +318,13 @@ class MasterAssembly:
 
 
 def _tracer(runtime: Runtime, endpoint: str) -> Callable[[Sequence[TaskHistory]], None]:
-    try:
-        from mesos_actor.features.history.shell.otlp import TaskTracer, http_exporter
-    except ImportError as error:
-        raise ConfigError(f"otlp_endpoint: {error}; in a checkout, run: pip install '.[tracing]'") from None
-
     loop = asyncio.get_running_loop()
 
     def warn(text: str) -> None:
         with contextlib.suppress(RuntimeError):  # the process is ending, and its loop is closed
             loop.call_soon_threadsafe(runtime.log.event, "warning", "traces_not_exported", {"text": text})
 
-    return TaskTracer(http_exporter(endpoint, warn)).export
+    try:
+        return TaskTracer(http_exporter(endpoint, warn)).export
+    except ImportError as error:
+        raise ConfigError(f"otlp_endpoint: {error}; in a checkout, run: pip install '.[tracing]'") from None

@@ -1,7 +1,5 @@
 """Notifies an ephemeral agent that its host will end: after a signal, or when EC2 takes a spot instance back."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

@@ -1,9 +1,6 @@
 """Metrics that actors cannot measure: those of processes, their message loops and the registry's replica."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import psutil
 
@@ -12,10 +9,8 @@ from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.raft import DescribeMember
 from mesos_actor.runtime.turns import MessageLoop
 from mesos_actor.transport.zmq import ZmqTransport
-
-if TYPE_CHECKING:
-    from mesos_actor.features.history.shell.port import HistoryPort
-    from mesos_actor.raft.node import RegistryPort
+lazy from mesos_actor.features.history.shell.port import HistoryPort
+lazy from mesos_actor.raft.node import RegistryPort
 
 
 def of_process(name: str, pid: int) -> Metrics:

@@ -4,8 +4,6 @@ The file is read before anything else is opened, so a daemon that is refused has
 opens. Its file is then raised to the previous release, because this release holds back only what that one cannot read.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -28,6 +26,10 @@ from mesos_actor.runtime.work_directory import (
     RESULTS_FILE,
     STORE_FILE,
 )
+lazy from mesos_actor.apps.migrations.directory import check_age, migrate_directory
+lazy from mesos_actor.features.history.shell import store as history
+lazy from mesos_actor.features.results.shell import store as results
+lazy from mesos_actor.isolation.launcher.container import running_in
 
 RELEASE_FILE = "release"
 """The name of the file with the oldest release that may use a directory."""
@@ -69,16 +71,11 @@ def check_directory(directory: Path) -> None:
     """Raise ConfigError if the directory holds data that is too new or too old for this release. Changes no file. Also
     raises StorageError and OSError."""
     if needs_migration(directory):
-        from mesos_actor.apps.migrations.directory import check_age
-
         check_age(directory)
     _check_stopped(directory)
 
     check_format(directory / STORE_FILE, SCHEMA_VERSION)
     if (directory / REGISTRY_DIRECTORY).exists():  # an agent loads no module of a master
-        from mesos_actor.features.history.shell import store as history
-        from mesos_actor.features.results.shell import store as results
-
         check_format(directory / HISTORY_FILE, history.FORMAT_VERSION)
         check_format(directory / RESULTS_FILE, results.FORMAT_VERSION)
 
@@ -88,8 +85,6 @@ def _check_stopped(directory: Path) -> None:
     found = check_release(directory)
     if (found is not None and found >= releases.THIS.previous) or not (directory / LAUNCHER_DIRECTORY).is_dir():
         return
-    from mesos_actor.isolation.launcher.container import running_in
-
     if running_in(str(directory / LAUNCHER_DIRECTORY)):
         raise ConfigError(
             f"work_dir: tasks still run in {directory}, and only a stopped cluster can skip a release; install the "
@@ -100,11 +95,9 @@ def _check_stopped(directory: Path) -> None:
 def open_directory(directory: Path) -> None:
     """Migrate a directory that has passed `check_directory`, and close it to the releases before the previous one.
     Raises DiskFull, StorageError and OSError, after which it can be repeated."""
-    if needs_migration(directory):
-        from mesos_actor.apps.migrations.directory import migrate_directory
-
-        if migrate_directory(directory):  # the previous release does not know the commands of a rewritten log
-            _write_release(directory, releases.THIS)
+    # The previous release does not know the commands of a rewritten log.
+    if needs_migration(directory) and migrate_directory(directory):
+        _write_release(directory, releases.THIS)
     close_to_older_releases(directory)
 
 

@@ -1,8 +1,6 @@
 """The port `settings`: reads the configuration again on SIGHUP or `mesos-actor reload`, and applies what can change
 while the process runs. An invalid file changes nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """The program of the scheduler processes that a master's `schedulers` port starts, and of their zygote."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """The daemon's first steps: it reads its settings and, as a master, forks the zygote of the jobs' schedulers."""
 
-from __future__ import annotations
-
 import gc
 import os
 import socket
@@ -14,6 +12,7 @@ from mesos_actor.apps.daemon.process import Daemon
 from mesos_actor.apps.daemon.start_config import own_hosts, role_of
 from mesos_actor.protocol.errors import ConfigError, MesosActorError
 from mesos_actor.transport.codec import build_frame_decoder
+lazy from mesos_actor.apps.daemon.schedulers import main
 
 
 def run(options: dict[str, Any]) -> int:
@@ -38,8 +37,6 @@ def _fork_zygote() -> socket.socket:
     ours, theirs = socket.socketpair()
     if not os.fork():
         ours.close()
-        from mesos_actor.apps.daemon.schedulers import main
-
         main(theirs)
         sys.exit()
     theirs.close()

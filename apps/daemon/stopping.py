@@ -7,15 +7,13 @@ No pid is believed because a file names it. A daemon is recognised by the lock t
 containerizers, which identify them as they do for a restarted agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal
 import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -66,7 +64,6 @@ and again, so that `stop` can tell a long grace period from a process that hangs
 """
 PROGRESS_S = 2.0
 """The interval at which a stopping daemon rewrites its progress file."""
-M = TypeVar("M", bound=Message)
 
 
 class Stopped(NamedTuple):
@@ -220,7 +217,7 @@ class _Agent(BasePort):
     def send(self, message: Message) -> None:
         self._outlet.send(local("containerizer"), message)
 
-    async def next(self, kind: type[M]) -> M:
+    async def next[M: Message](self, kind: type[M]) -> M:
         while not isinstance(answer := await self._answers.get(), kind):
             pass
         return answer

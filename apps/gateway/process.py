@@ -1,7 +1,5 @@
 """The process of a master's gateway: `python -m mesos_actor.apps.gateway CONFIG`, started by `supervisor`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -35,6 +33,7 @@ from mesos_actor.runtime.session import dialling
 from mesos_actor.runtime.supervisor import Supervisor
 from mesos_actor.transport import master_list
 from mesos_actor.transport.security import load_keys
+lazy from mesos_actor.features.mesos_api.shell.zookeeper import announce
 
 WARM_UP_S = 2.0
 """How long a new gateway waits for the leader's state before it takes connections, to spare early clients a 503."""
@@ -130,8 +129,6 @@ class Gateway:
                 await asyncio.sleep(0)  # read requests during a flood of connections, too
 
     async def _announce(self, url: str) -> None:
-        from mesos_actor.features.mesos_api.shell.zookeeper import announce
-
         await announce(url, self._config.masters[0], self._actor.facts, self._log)
 
 

@@ -3,8 +3,6 @@
 The gateway exits when its standard input, a socket to the master, closes. That also happens when the master is killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

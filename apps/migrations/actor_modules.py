@@ -3,8 +3,6 @@
 0.4 kept the zip file of a program's own modules inside each actor's code, in the registry.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 import time

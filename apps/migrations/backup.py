@@ -1,7 +1,5 @@
 """Converts a backup of an old release while it is imported, and exports an old master's directory as it is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the work directory that 0.4 and 0.5 gave a user's daemons. Its next start records the host there."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

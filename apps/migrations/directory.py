@@ -3,8 +3,6 @@
 Most directories that come here are new and empty, so each part imports its migrations only if there is work.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil
@@ -23,6 +21,13 @@ from mesos_actor.runtime.storage.reserve import remedy
 from mesos_actor.runtime.store import SCHEMA_VERSION, is_damage, lacks_space, lock_directory, lock_of
 from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, STORE_FILE
 from mesos_actor.transport.codec import decode_record
+lazy from mesos_actor.apps.migrations.actor_modules import save_archives
+lazy from mesos_actor.apps.migrations.history import migrate_history
+lazy from mesos_actor.apps.migrations.output_notes import migrate_sandboxes, migrate_saved_results
+lazy from mesos_actor.apps.migrations.registry_log import is_too_old, migrate_registry
+lazy from mesos_actor.raft.files import DirectoryFiles
+lazy from mesos_actor.raft.memory_files import MemoryFiles
+lazy from mesos_actor.runtime.file_names import is_name
 
 
 def check_age(directory: Path) -> None:
@@ -42,10 +47,6 @@ def check_age(directory: Path) -> None:
 def _has_older_registry(registry: Path) -> bool:
     if not registry.is_dir():
         return False
-    from mesos_actor.apps.migrations.registry_log import is_too_old
-    from mesos_actor.raft.memory_files import MemoryFiles
-    from mesos_actor.runtime.file_names import is_name
-
     copy = MemoryFiles()
     for path in registry.iterdir():
         if is_name(path.name) and path.is_file():
@@ -78,8 +79,6 @@ def migrate_directory(directory: Path) -> bool:
     is_rewritten = (directory / REGISTRY_DIRECTORY).is_dir() and _migrate_master(directory)
 
     if sandboxes_of(directory).is_dir():
-        from mesos_actor.apps.migrations.output_notes import migrate_sandboxes
-
         lock = lock_directory(lock_of(directory / STORE_FILE))
         try:
             migrate_sandboxes(sandboxes_of(directory))
@@ -89,11 +88,6 @@ def migrate_directory(directory: Path) -> bool:
 
 
 def _migrate_master(directory: Path) -> bool:
-    from mesos_actor.apps.migrations.history import migrate_history
-    from mesos_actor.apps.migrations.output_notes import migrate_saved_results
-    from mesos_actor.apps.migrations.registry_log import migrate_registry
-    from mesos_actor.raft.files import DirectoryFiles
-
     results = directory / RESULTS_FILE
     with contextlib.closing(DirectoryFiles(directory / REGISTRY_DIRECTORY)) as files:
         if not migrate_registry(files, lambda archives: store_archives(results, archives)):
@@ -106,8 +100,6 @@ def _migrate_master(directory: Path) -> bool:
 
 def store_archives(results: Path, archives: Mapping[WorkdirName, bytes]) -> None:
     """Add workdirs to a master's saved results. Raises DiskFull, StorageError, OSError."""
-    from mesos_actor.apps.migrations.actor_modules import save_archives
-
     try:
         save_archives(results, archives)
     except sqlite3.Error as error:

@@ -1,7 +1,5 @@
 """Keeps the meaning of the batches and cron jobs that 0.4 has stored, by writing out the defaults of that release."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -3,8 +3,6 @@
 The history's tables need no migration, because its store adds the columns that a file lacks.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import zlib
 from contextlib import closing

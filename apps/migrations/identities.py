@@ -3,8 +3,6 @@
 A store's members have each other's ports on their disks. Those releases kept them only in an instance's own record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

@@ -3,8 +3,6 @@
 A record's conversion depends on nothing but that record, so all masters get the same result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec
@@ -26,7 +24,7 @@ from mesos_actor.protocol.messages.jobs import StoredJob
 from mesos_actor.protocol.messages.registry import AnyClusterRecord, FrameworkRecord
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 
-Chunks = tuple[bytes, ...]
+type Chunks = tuple[bytes, ...]
 _MALFORMED = (InvalidInput, msgspec.DecodeError, ValueError, RecursionError)
 """A user has written a job's log. What is malformed stays as it is, and its scheduler reports that."""
 _TRANSACTION = msgspec.msgpack.Decoder(dict[str, bytes | None])

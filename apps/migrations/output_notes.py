@@ -3,8 +3,6 @@
 Those releases wrote the sentence into the stream itself. Today the stream is empty, and a note names the file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -9,8 +9,6 @@ The new log is one segment, which makes all earlier ones obsolete. Its atomic cr
 snapshot is written before, under a name with that segment's checksum, and takes the old snapshot's place afterwards.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator, Mapping
 from itertools import takewhile

@@ -5,8 +5,6 @@ Version 9 is today's, and version 8 is that of 0.4. A log of 0.4 may begin under
 older rules did differently is done here after each command.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

@@ -1,26 +1,23 @@
 """The resident's process, as `start.start` runs it. Its argument is the directory of the front's `mesos_actor`."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys
 import time
 from pathlib import Path
 
+lazy from mesos_actor.apps.resident import address
+lazy from mesos_actor.apps.resident.server import Resident
+lazy from mesos_actor.apps.resident.start import LISTENER
+lazy from mesos_actor.apps.resident.worker import work
+
 
 def main() -> None:
     started_ns = time.time_ns()
     os.chdir("/")  # the front's directory may be unmounted
 
-    from mesos_actor.apps.resident import address
-
     if not Path(sys.argv[1]).samefile(address.PACKAGE):
         sys.exit("the front belongs to another installation")
-
-    from mesos_actor.apps.resident.server import Resident
-    from mesos_actor.apps.resident.start import LISTENER
-    from mesos_actor.apps.resident.worker import work
 
     os.set_inheritable(LISTENER, False)
     resident = Resident(socket.socket(fileno=LISTENER), started_ns)

@@ -5,6 +5,7 @@ The name keeps honest commands apart, and protects nothing: `peers` does that.
 
 import posix
 import sys
+lazy from _ctypes import call_function, dlopen, dlsym
 
 PACKAGE = __file__.rsplit("/", 3)[0]
 """The directory of `mesos_actor`."""
@@ -66,8 +67,6 @@ def _not_in_proc(circumstances: list[object]) -> list[int]:
     numbers = _SYSCALLS.get(posix.uname().machine)
     if numbers is None or b"Seccomp:\t0" not in circumstances:  # a filter may punish these calls with death
         return []
-
-    from _ctypes import call_function, dlopen, dlsym
 
     keyctl, ioprio_get = numbers
     syscall = dlsym(dlopen(None), "syscall")  # type: ignore[arg-type]

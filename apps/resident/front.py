@@ -4,15 +4,16 @@ command until that ends. `request` has the protocol.
 
 import posix
 import sys
+lazy from _socket import socket
+lazy from typing import NoReturn
 
 from mesos_actor.apps.resident import address, peers
 from mesos_actor.apps.resident.request import GO, READY, CommandRequest, send_request
+lazy from mesos_actor.apps.resident.start import start_if_repeated
 
-TYPE_CHECKING = False
+TYPE_CHECKING = False  # importing `typing`, or `signal` with its enums, would take a tenth of the front's time
 if TYPE_CHECKING:
     import signal
-    from _socket import socket
-    from typing import NoReturn
 else:
     import _signal as signal
 
@@ -140,8 +141,6 @@ def _find_worker(circumstances: list[object], inherited: list[int]) -> tuple[soc
     except OSError:
         link.close()
         raise
-
-    from mesos_actor.apps.resident.start import start_if_repeated
 
     start_if_repeated(name, inherited)
     return None

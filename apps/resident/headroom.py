@@ -2,8 +2,6 @@
 work killed.
 """
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Detects that the installed code has changed since the resident process loaded it."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,22 +4,41 @@ Loading must not look at the environment, the directory, the keys, the clock or 
 worker inherits what it has found. A test checks that.
 """
 
-from __future__ import annotations
-
+# The unused imports are those that the commands would otherwise resolve while they run, in each worker anew.
+# ruff: noqa: F401
+import hashlib
 import sys
 
+import msgspec
+from typer import Context
+
 from mesos_actor.apps import cli
+from mesos_actor.apps.cli import completion
+from mesos_actor.apps.cli.app import command_tree
+from mesos_actor.apps.cli.views import job_view, queue_view, why_view
 from mesos_actor.apps.resident.front import SERVED
+from mesos_actor.apps.terminal.table import Column
+from mesos_actor.features.job_client.shell.admitting import absolute_paths, own_variables
+from mesos_actor.features.job_client.shell.finding import report
+from mesos_actor.features.job_client.shell.outputs import kept_files
+from mesos_actor.features.job_client.shell.sending import sent_files, workdirs
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.results.shell import sending
+from mesos_actor.features.slurm import environment, hosts, listing, options
+from mesos_actor.features.slurm.request import Request
+from mesos_actor.features.slurm.shell import inherited, moments, sessions
+from mesos_actor.features.slurm.shell import main as slurm
+from mesos_actor.features.slurm.shell.main import load_command
+from mesos_actor.features.slurm.shell.steps import components
+from mesos_actor.runtime import client, credentials, progress
+from mesos_actor.runtime.channels import blocking, looped
+from mesos_actor.runtime.config_values import master_addresses
+from mesos_actor.transport import codec
 
 
 def load() -> None:
     """Import all that the served commands would, and fill the caches that depend on nothing but the code."""
-    cli.import_msgspec()
-
-    from mesos_actor.transport import codec
-
     _build_commands()
-    _import_late_modules()
     codec.build_frame_decoder()
     _rehearse()
     _load_slurm()
@@ -30,10 +49,6 @@ def _build_commands() -> None:
     """Build the commands ahead of time. The tree keeps each command that it has built, and a command keeps the option
     `--help` from its first use.
     """
-    from typer import Context
-
-    from mesos_actor.apps.cli.app import command_tree
-
     program = command_tree()
     context = Context(program, **program.context_settings)
     program.get_params(context)
@@ -44,41 +59,16 @@ def _build_commands() -> None:
                 build_validator()
 
 
-def _import_late_modules() -> None:
-    """Import the modules that the commands would import while they run."""
-    import hashlib  # noqa: F401
-
-    from mesos_actor.apps.cli import completion  # noqa: F401
-    from mesos_actor.apps.cli.views import job_view, queue_view, why_view  # noqa: F401
-    from mesos_actor.features.job_client.shell.admitting import absolute_paths, own_variables  # noqa: F401
-    from mesos_actor.features.job_client.shell.finding import report  # noqa: F401
-    from mesos_actor.features.job_client.shell.outputs import kept_files  # noqa: F401
-    from mesos_actor.features.job_client.shell.sending import sent_files, workdirs  # noqa: F401
-    from mesos_actor.features.results.shell import sending  # noqa: F401
-    from mesos_actor.runtime import client, credentials, progress  # noqa: F401
-    from mesos_actor.runtime.channels import blocking, looped  # noqa: F401
-
-
 def _rehearse() -> None:
     """Warm the caches. Regular expressions and msgspec's plans for types are made at their first use, which is half of
     a `submit`.
     """
-    from mesos_actor.apps.terminal.table import Column
-    from mesos_actor.features.jobs.specs.jobs import batch_spec
-    from mesos_actor.runtime.config_values import master_addresses
-
     _ = Column("SAMPLE", "sample").name
     master_addresses("127.0.0.1:5050")
     batch_spec({"name": "sample", "task": [{"name": "sample", "command": ["true"], "time_limit": "1h"}]})
 
 
 def _rehearse_slurm() -> None:
-    import msgspec
-
-    from mesos_actor.features.slurm import hosts, listing, options
-    from mesos_actor.features.slurm.request import Request
-    from mesos_actor.features.slurm.shell import inherited
-
     msgspec.json.Decoder(Request)
     for struct in msgspec.Struct.__subclasses__():
         if struct.__module__ == listing.__name__:
@@ -92,11 +82,6 @@ def _rehearse_slurm() -> None:
 
 
 def _load_slurm() -> None:
-    from mesos_actor.features.slurm import environment  # noqa: F401
-    from mesos_actor.features.slurm.shell import moments, sessions  # noqa: F401
-    from mesos_actor.features.slurm.shell.main import load_command
-    from mesos_actor.features.slurm.shell.steps import components  # noqa: F401
-
     for name in SERVED["slurm"]:
         load_command(name)
 
@@ -104,8 +89,6 @@ def _load_slurm() -> None:
 def run(program: str) -> int:
     """Run the command of `sys.argv`, and return its exit status. Its output has been flushed."""
     if program == "slurm":
-        from mesos_actor.features.slurm.shell import main as slurm
-
         return slurm.run(*sys.argv[1:])
 
     return cli.run_to_the_end()

@@ -5,8 +5,6 @@ It never reads from a connection, and opens no key. So no worker finds anything 
 It has no thread, and ends when it is idle, when its installation changes, or when its cgroup runs out of headroom.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

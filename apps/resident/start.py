@@ -4,8 +4,6 @@ Commands leave their times in one small file for each user. It is only a hint, s
 the start by one command.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import stat

@@ -1,7 +1,5 @@
 """The worker: a process that the resident forks to run one command in place of the user's own process, the front."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import io

@@ -1,7 +1,5 @@
 """Table cells: numbers with units, and text that is safe to print."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

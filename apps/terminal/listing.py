@@ -1,7 +1,5 @@
 """The decorator `listing`, which adds `--output`, `--sort` and `--watch` to a command that prints a table."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Annotated, Any
@@ -10,6 +8,7 @@ from typer import BadParameter, Option
 
 from mesos_actor.apps.terminal.signatures import keyword, parameters_of, set_parameters
 from mesos_actor.apps.terminal.table import VIEW, View
+lazy from mesos_actor.apps.terminal.screen import watch_command
 
 _OUTPUT = Option(
     "--output",
@@ -43,8 +42,6 @@ def _with_options(command: Callable[..., None], **options: tuple[type, Any]) -> 
         token = VIEW.set(View(output == "wide", sort, watch))
         try:
             if watch:
-                from mesos_actor.apps.terminal.screen import watch_command
-
                 watch_command(lambda: command(*arguments, **named))
             else:
                 command(*arguments, **named)

@@ -1,7 +1,5 @@
 """Live views on the terminal's alternate screen, and `--watch`, which repeats a command there."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

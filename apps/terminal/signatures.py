@@ -1,7 +1,5 @@
 """Lets commands share options. Typer reads a command's options from its signature, so a decorator extends that."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterable
 from inspect import Parameter

@@ -1,11 +1,10 @@
 """A terminal's capabilities: its width, colours and bars. Colour only repeats what the text says."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys
 from typing import IO, NamedTuple
+lazy import unicodedata
 
 BOLD = "1"
 """The ANSI code for bold text."""
@@ -93,7 +92,5 @@ def text_width(text: str) -> int:
     """Return the terminal columns that a text takes: two for most Chinese characters, none for an accent."""
     if text.isascii():
         return len(text)
-    import unicodedata
-
     spacing = (character for character in text if unicodedata.category(character) not in ("Mn", "Me", "Cf"))
     return sum(2 if unicodedata.east_asian_width(character) in ("W", "F") else 1 for character in spacing)

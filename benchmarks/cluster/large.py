@@ -16,8 +16,6 @@ lost.
 --scale multiplies hosts, users, tasks and jobs.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -6,8 +6,6 @@ The cluster is that of tasks.py. Each step is the median over the tasks. The low
 syncs, measured between the tasks and after the same pause, because a processor that was idle starts slowly.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import bisect

@@ -13,8 +13,6 @@ snapshot. `replace`: each of three masters is replaced by a new one, the leader 
 only the first three keep writing.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -30,6 +28,7 @@ import tempfile
 import time
 from collections import Counter
 from pathlib import Path
+lazy import select
 
 from benchmarks.measuring import fresh_cluster, quiet
 from mesos_actor.actors.actor import Actor, Context, handles
@@ -220,8 +219,6 @@ def commits(options: argparse.Namespace) -> None:
 
 
 def _first_line(processes: list[subprocess.Popen[str]]) -> str:
-    import select
-
     streams = [process.stdout for process in processes if process.stdout is not None]
     ready, _, _ = select.select(streams, [], [], 120)
     if not ready:

@@ -6,8 +6,6 @@ Needs PostgreSQL, nginx and a user other than root. Neither the clients nor ngin
 hold exactly the confirmed orders, all of them shipped: a worker that was killed would leave some half-done.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -6,8 +6,6 @@ The member was invited, and has a role and the Unix user `nobody`, who must be a
 a cluster of that commit takes turns with this checkout's. The CPU time is the whole machine's, so keep that quiet.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

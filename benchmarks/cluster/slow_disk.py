@@ -7,8 +7,6 @@ host's agent and launcher. The rates count the lines that the tasks themselves h
 cluster.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

@@ -8,8 +8,6 @@ CPU: of our four processes, not of the tasks. Latency: one task at a time on an 
 with an offer already held or, for `cold`, starting with `revive`.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

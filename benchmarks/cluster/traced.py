@@ -6,8 +6,6 @@ The marks are written to FILE at exit, as JSON pairs of CLOCK_MONOTONIC in nanos
 host share that clock. A mark costs about 2 microseconds.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

@@ -8,8 +8,6 @@
 and counts the confirmed rows that are missing. It needs Debian's package postgresql; as root, also its user.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -7,8 +7,6 @@ is killed, another hog allocates more and more memory. Uses the real containeriz
 and a cgroup v2; scripts/measure/hog runs it in the VM of scripts/vm if this host has none.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

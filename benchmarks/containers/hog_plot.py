@@ -3,8 +3,6 @@
 python -m benchmarks.containers.hog_plot benchmarks/containers/hog.json docs/hog.svg
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from importlib import import_module

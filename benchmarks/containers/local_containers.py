@@ -1,7 +1,5 @@
 """Local containers for the benchmarks: a real containerizer and launcher, with this program acting as the agent."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -49,9 +47,9 @@ HOG = Command(
 
 _TICKS = os.sysconf("SC_CLK_TCK")
 
-Made = tuple[ProcessContainerizer, Path | None]
+type Made = tuple[ProcessContainerizer, Path | None]
 """A containerizer, and the directory that holds its containers' cgroups where it has one."""
-Make = Callable[[Path], Made]
+type Make = Callable[[Path], Made]
 
 
 class LocalContainers:

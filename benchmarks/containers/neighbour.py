@@ -7,8 +7,6 @@ of the monotonic clock. The latency thus includes waiting for a CPU, as a server
 holds MEMORY_MIB of memory and touches all of it periodically.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import time

@@ -6,8 +6,6 @@ Told of every core, OpenBLAS starts a thread for each, and they spin while they 
 that, outside any job. Figures are medians of alternating rounds. The target: at most 1.3 times `taskset`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex

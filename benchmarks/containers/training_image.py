@@ -7,8 +7,6 @@ PyPI's PyTorch brings gigabytes of CUDA libraries, which every host would unpack
 PIP_EXTRA_INDEX_URL, name a build for CPUs. If that build needs another Python, name it in TRAINING_PYTHON.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

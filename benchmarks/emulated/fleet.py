@@ -1,7 +1,5 @@
 """Adds emulated hosts to a `LocalCluster`, and reads what they have seen."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

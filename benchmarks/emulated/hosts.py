@@ -4,8 +4,6 @@ The first line of its input is an invitation's token. To each further line, a te
 hosts are connected to the leader of that term or a later one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -1,7 +1,5 @@
 """A transport that only dials masters. The real one has threads and timers, which thousands of hosts cannot afford."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection

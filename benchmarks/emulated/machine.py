@@ -1,8 +1,6 @@
 """Stands in for an agent's ports. Nothing runs: a task takes 50 ms if its command or its environment has the word
 `for50ms`, and so on, and any other task lasts until it is killed."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from typing import TextIO

@@ -7,8 +7,6 @@ and its time is scaled up.
 In an event, one agent's resources are recovered and offered again; both calls are timed together.
 """
 
-from __future__ import annotations
-
 import gc
 import random
 import time

@@ -11,8 +11,6 @@ rounds; a round takes about five minutes. Slow peers get fewer tasks, as the not
 Commands are repeated, so the resident process serves ours. The column `single` has it switched off.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil
@@ -51,7 +49,7 @@ SETTLE_S, IDLE_S = 6, 10
 HELD_TASKS = 20
 THREE_MASTERS = 0
 """In place of a number of slots."""
-Entrant = tuple[type[Contestant], Path]
+type Entrant = tuple[type[Contestant], Path]
 
 
 def layers(count: int) -> Graph:

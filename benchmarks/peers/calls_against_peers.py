@@ -7,8 +7,6 @@ turn on this host, with two warm workers and their default settings (peer_work.p
 brackets is the median of the rounds' speed ratios: above 1, mesos-actor is faster.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ Needs Debian's openssh-server, rsync and iproute2. Both agents and sshd use the 
 timed from the end of one attempt to the start of the next, so it includes the scheduling.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

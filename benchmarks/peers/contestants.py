@@ -6,8 +6,6 @@ themselves. The tasks of `array` are `SHORT_TASK`, and others only run `true`. `
 so many tasks that sleep, each as a job of its own.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal
@@ -35,7 +33,7 @@ SLEEP = ("/bin/sleep", "3600")
 LIMIT_S = 300
 """For one command, or one wait."""
 RESIDENT_START_S = 3
-Graph = list[list[int]]
+type Graph = list[list[int]]
 """For each task, the earlier tasks that it waits for."""
 
 

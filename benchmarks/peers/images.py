@@ -7,8 +7,6 @@ a registry on loopback. Each round begins with empty caches of images. Our task 
 `true`. podman only pulls, since it cannot start containers on every host. Each time includes a `sync` at the end.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -9,8 +9,6 @@
 Each round starts new clusters with two warm workers (value_work.py). Times include making the array. Prints medians.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

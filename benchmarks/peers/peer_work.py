@@ -5,8 +5,6 @@
 Writes a JSON object to OUTPUT: for each kind of work that the system can do, the seconds for one call or command.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -22,6 +20,11 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.peers.quiet_ray import import_ray
+lazy from benchmarks.cluster.short_tasks import SHARED_DIRECTORY, Lab
+lazy from benchmarks.cluster.tasks import throughput
+lazy from benchmarks.compare import ROOT
+lazy from benchmarks.measuring import fresh_cluster
+lazy from mesos_actor import ClusterExecutor
 
 WORKERS = 2
 MANY_SLOTS = 64
@@ -29,8 +32,8 @@ RESULT_BYTES = 50 << 20
 SLOW_CALLS = 20
 """Calls for a system that starts an interpreter for each call."""
 
-Figures = dict[str, float]
-Run = Callable[[Any, Iterable[Any]], list[Any]]
+type Figures = dict[str, float]
+type Run = Callable[[Any, Iterable[Any]], list[Any]]
 """Calls a function once for each item, and returns the results in order."""
 
 
@@ -89,10 +92,6 @@ def executor_figures(executor: Any, calls: int, commands: int) -> Figures:
 
 
 def ours(calls: int, commands: int, lane: bool = True) -> Figures:
-    from benchmarks.cluster.tasks import throughput
-    from benchmarks.measuring import fresh_cluster
-    from mesos_actor import ClusterExecutor
-
     with fresh_cluster() as cluster:  # before the tasks, whose files the host is still writing afterwards
         cluster.start_agent("agent", resources=f"cpus:{WORKERS};mem:4096;disk:10000")
         executor = ClusterExecutor(masters=cluster.masters, key_dir=cluster.key_dir, lane=lane)
@@ -105,10 +104,6 @@ def ours(calls: int, commands: int, lane: bool = True) -> Figures:
 
 
 def member(calls: int, commands: int) -> Figures:
-    from benchmarks.cluster.short_tasks import SHARED_DIRECTORY, Lab
-    from benchmarks.compare import ROOT
-    from mesos_actor import ClusterExecutor
-
     with tempfile.TemporaryDirectory(dir=SHARED_DIRECTORY) as directory, Lab(ROOT, Path(directory, "lab")) as lab:
         Path(directory).chmod(0o755)
         lab.start(WORKERS)

@@ -7,8 +7,6 @@ encrypted. Ray's program needs a node of Ray on the laptop, which has no cpus. E
 work is that of value_work.py. Needs iproute2. Prints medians.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -6,8 +6,6 @@ Ray's dashboard process asks for a cloud's metadata, whatever the settings say. 
 Ray runs only in a network namespace without a way out.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ It needs Debian's packages in `PACKAGES`, installed or only unpacked (see `unpac
 better: other programs behave differently once they find `sbatch`.
 """
 
-from __future__ import annotations
-
 import getpass
 import os
 import socket

@@ -7,8 +7,6 @@ delay between them is that of a round trip. The laptop reaches the agent only th
 Times include the start of ssh.
 """
 
-from __future__ import annotations
-
 import argparse
 import filecmp
 import os

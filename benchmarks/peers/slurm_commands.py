@@ -8,8 +8,6 @@ Slurm's is timed until `squeue` is empty, because its `--wait` looks only after 
 medians of alternating rounds. The targets: at least 5 times Slurm's rate, and at most 2 times as long as `status`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

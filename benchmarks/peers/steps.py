@@ -6,8 +6,6 @@ Needs what benchmarks.peers.checkpoints needs. Ours is timed from the end of the
 the task that reads, so it includes the scheduling. rsync fetches from all other hosts at once.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

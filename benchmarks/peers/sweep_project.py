@@ -1,7 +1,5 @@
 """The project of the sweep in against_peers.py: a folder of code, and a package that it imports."""
 
-from __future__ import annotations
-
 import zipfile
 from pathlib import Path
 

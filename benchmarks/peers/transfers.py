@@ -10,8 +10,6 @@
 The link and the needs are those of `rsync_against_sshd`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -6,8 +6,6 @@ Writes a JSON object with the figure of each row to OUTPUT. mesos-actor's cluste
 From a laptop, the other systems' clusters run already, at PEER_ADDRESS.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import statistics
@@ -21,6 +19,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.peers.quiet_ray import import_ray
+lazy from mesos_actor import ClusterExecutor
 
 WORKERS = 2
 READERS = 8
@@ -113,8 +112,6 @@ def time_rows(system: System, rows: list[str]) -> dict[str, float]:
 
 
 def time_ours(is_laptop: bool) -> dict[str, float]:
-    from mesos_actor import ClusterExecutor
-
     with ClusterExecutor(WORKERS, mem=3_000) as pool:
         system = System(pool.submit, lambda future: future.result(), pool.put, pool.keep)
         return time_rows(system, PIPELINES if is_laptop else [*REPEATED, "put", "plain", "chain"])
@@ -168,8 +165,6 @@ def read_together(array: Any, directory: Path) -> float:
 
 
 def measure_memory() -> dict[str, float]:
-    from mesos_actor import ClusterExecutor
-
     with ClusterExecutor(READERS, cpus=0.25, mem=1_000) as pool:
         idle_mib, busy_mib = (
             sum(pool.map(read_together, [make(mib)] * READERS, [Path.cwd() / str(mib)] * READERS))

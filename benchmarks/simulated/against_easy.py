@@ -6,8 +6,6 @@ The log is one that `mesos-actor what-if` reads. EASY (Lifka, 1995) starts jobs 
 that cannot delay the first. Here it sees all cpus as one pool, and ignores memory and GPUs.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import statistics

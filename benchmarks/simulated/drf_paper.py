@@ -12,8 +12,6 @@ the tasks' durations nor the cost of swapping. The two durations are fitted to i
 result for 6 slots; the other bars are predictions.
 """
 
-from __future__ import annotations
-
 import random
 from html import escape
 from pathlib import Path

@@ -12,8 +12,6 @@ The work is a model, so compare the shapes with the paper, and not the seconds. 
 - Tasks do not slow each other down, and start in no time.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The picture of mesos_paper.py, as SVG."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import zip_longest
 from pathlib import Path

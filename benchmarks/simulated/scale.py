@@ -10,8 +10,6 @@ advances its virtual clock. So this is the only simulation here whose numbers de
 to run.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import random

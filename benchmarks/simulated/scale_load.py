@@ -1,7 +1,5 @@
 """The frameworks of scale.py: two hundred that always launch, and the probe whose one task is timed."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A small plot of a few curves as SVG, without a library: two axes from 0, points, lines, a legend."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

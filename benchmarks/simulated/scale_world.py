@@ -6,8 +6,6 @@ with one connection; the network (0.5 to 0.7 ms per hop, never lost); disks; Zer
 that the master sends or receives is charged a constant; garbage collection, which is off.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """A chat room whose members survive the loss of its host. Run it: `python chat_room.py`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mesos_actor import Actor, Cluster, Ref

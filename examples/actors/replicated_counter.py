@@ -3,8 +3,6 @@
 Run it: `python replicated_counter.py`.
 """
 
-from __future__ import annotations
-
 import time
 
 from mesos_actor import Actor, Cluster, DeadLetter, Group

@@ -1,7 +1,5 @@
 """A fault test for each example. Each also runs against a version with a typical mistake, which it must find."""
 
-from __future__ import annotations
-
 import pytest
 from chat_room import Line, Member, Room
 from replicated_counter import Replica

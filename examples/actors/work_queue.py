@@ -1,7 +1,5 @@
 """A work queue that finishes every job, although workers die. Run it: `python work_queue.py`."""
 
-from __future__ import annotations
-
 import hashlib
 import time
 

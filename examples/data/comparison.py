@@ -1,7 +1,5 @@
 """The Mesos paper's comparison, in small: the same jobs at the same times, on two fixed halves and on shared hosts."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The example's hosts: processes of this machine, or hosts made of namespaces, each with its own network and disk."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Runs Spark, Flink, an S3 store and a batch for two teams on one cluster, checks them, and draws their shares."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Draws each framework's share of the cluster over time, from the rows of `mesos-actor history --json`."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from pathlib import Path

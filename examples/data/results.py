@@ -1,7 +1,5 @@
 """What goes into Spark and Flink, and what must come out."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections import Counter

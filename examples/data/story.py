@@ -1,7 +1,5 @@
 """Two teams share the cluster through a preemption, a drain, a power cut and a crash."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

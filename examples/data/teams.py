@@ -1,7 +1,5 @@
 """The people of the example, and the commands that they type."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Calls functions across the cluster, and kills an actor, which returns with its state."""
 
-from __future__ import annotations
-
 import os
 import signal
 

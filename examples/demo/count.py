@@ -3,8 +3,6 @@
 python count.py LIST OUTPUT   LIST holds one path a line; OUTPUT gets a JSON object, identifier -> count.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 python long_train.py [PAUSE_S]   Pauses after each step, but only until it is interrupted, to keep the demo short.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -8,8 +8,6 @@ scheduler's mistake.
 The exit status is 0 only if all results are right.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -28,6 +26,8 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+lazy from count import count  # type: ignore[import-not-found]
 
 from mesos_actor.apps.terminal.style import Style
 from mesos_actor.isolation.selection import possible_here
@@ -294,8 +294,6 @@ def write_chunks(directory: Path) -> list[str]:
 
 def count_here(files: list[str]) -> Counter[str]:
     """Count the identifiers in this process, to check the cluster's result."""
-    from count import count  # type: ignore[import-not-found]
-
     counted: Counter[str] = count(files)
     return counted
 

@@ -3,8 +3,6 @@
 python merge.py DIRECTORY OUTPUT   adds up DIRECTORY/chunk-*.json into the JSON file OUTPUT.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import Counter

@@ -3,8 +3,6 @@
 python train.py RATE   With too high a learning rate the training diverges, unless BACKTRACKS is set.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import sys

@@ -1,7 +1,5 @@
 """One instance of a small web service. Listens on PORT0 and answers every GET with a greeting."""
 
-from __future__ import annotations
-
 import os
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 

@@ -7,8 +7,6 @@ The texts are the docstrings of Python's standard library. The hosts need the pa
 access to Hugging Face.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import sysconfig

@@ -1,7 +1,5 @@
 """A correct actor, and the mistakes that one can make in it."""
 
-from __future__ import annotations
-
 from mesos_actor import Actor
 
 

@@ -1,7 +1,5 @@
 """A correct executor with its scheduler, and the mistakes that one can make in it."""
 
-from __future__ import annotations
-
 from schedulers import Sweep
 
 from mesos_actor import (

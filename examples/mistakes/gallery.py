@@ -1,7 +1,5 @@
 """What each program of the gallery must achieve whatever goes wrong, and the search for faults that break it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 python examples/mistakes/main.py [--seeds 10] [NAME...]
 """
 
-from __future__ import annotations
-
 import argparse
 
 from gallery import EXHIBITS, search

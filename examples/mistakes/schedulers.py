@@ -1,7 +1,5 @@
 """Correct schedulers, each followed by the mistakes that one can make in it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor import (

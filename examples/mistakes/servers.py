@@ -1,7 +1,5 @@
 """A scheduler that keeps a number of servers running. docs/python/fault-search.md tests it with a state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor import Framework, Offer, Resources, Status, TaskState, command_task, is_lost, is_terminal

@@ -1,7 +1,5 @@
 """A FastStream application that records the orders of the stream as sales."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

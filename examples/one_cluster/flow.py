@@ -3,8 +3,6 @@
 Prefect's `DaskTaskRunner` runs the flow's tasks on a `MesosActorCluster`, which exists only while the flow runs.
 """
 
-from __future__ import annotations
-
 import csv
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The batch: each instance simulates the demand for one product, and stores the stock that lasts 95 % of all months."""
 
-from __future__ import annotations
-
 import os
 import random
 import statistics

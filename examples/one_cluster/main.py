@@ -1,7 +1,5 @@
 """Runs a shop's storage, order stream, forecast batch and Prefect flow on one cluster, and draws who used what."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """Draws who used what over time, from the rows of `mesos-actor history --json`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

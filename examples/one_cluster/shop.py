@@ -1,7 +1,5 @@
 """What the shop's programs share: the products, and the names in the storage."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

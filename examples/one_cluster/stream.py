@@ -1,7 +1,5 @@
 """The stream's framework: it runs as many instances of consumer.py as the backlog of orders needs."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

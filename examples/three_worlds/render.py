@@ -1,7 +1,5 @@
 """Renders one frame per task and retries lost frames: python examples/three_worlds/render.py 20"""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

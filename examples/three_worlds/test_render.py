@@ -5,8 +5,6 @@ pytest examples/three_worlds -k real                            processes starte
 pytest examples/three_worlds -k real --cluster-masters h1:5050  a cluster that runs already
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from render import Render

@@ -1,17 +1,13 @@
 """A pickled call, as the scheduler passes it to workers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from concurrent.futures import Future
 
 import msgspec
 
 from mesos_actor.features.calls.wire import CallData
 from mesos_actor.features.workers.values import Block, Holder, Keeping, Parcel, Part
-
-if TYPE_CHECKING:
-    from concurrent.futures import Future
 
 _NO_PARTS: frozenset[Part] = frozenset()
 

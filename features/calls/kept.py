@@ -9,8 +9,6 @@
 The scheduler's own calls, which recompute or copy, have negative numbers.
 """
 
-from __future__ import annotations
-
 import itertools
 import weakref
 from collections import OrderedDict, defaultdict, deque

@@ -5,11 +5,9 @@ appends the start and the result of each call to the task's **journal**, and the
 be lost, repeated or reordered, because each frame states absolute positions. Calls and results are opaque bytes.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import islice
-from typing import Annotated, Generic, Protocol, TypeVar
+from typing import Annotated, Protocol
 
 import msgspec
 
@@ -108,10 +106,8 @@ WINDOW_US = 2 * BATCH_US
 the worker, so its process does not wait for the client.
 """
 
-C = TypeVar("C")
 
-
-class Sender(Generic[C]):
+class Sender[C]:
     """The client's side of the lane task `task_id`: a sliding window that numbers calls and matches them with their
     results.
     """

@@ -1,7 +1,5 @@
 """Schedules calls on lane tasks (lane.py), and recovers the calls of a lane task that has ended unexpectedly. Pure."""
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from itertools import islice

@@ -4,8 +4,6 @@ The scheduler names one holder for each part. The worker reads from up to MAX_HO
 `Inbox`, and then holds the parts itself. A part that is on the worker's host already is not read at all.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial

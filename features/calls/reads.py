@@ -1,7 +1,5 @@
 """Reads large call results, piece by piece, from files in the workers' sandboxes."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """The scheduler's records of calls and workers, and its interpretation of their status updates."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 

@@ -5,8 +5,6 @@ may have had side effects. Results arrive in the terminal update, or, above `INL
 worker's sandbox, which is read from the agent piece by piece.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The demand is a standing one, without keys: calls come and go far too quickly to
 offers every host that suits a call, and the scheduler picks the call and the worker for each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework

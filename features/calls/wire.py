@@ -1,7 +1,5 @@
 """The messages between the submitter of calls, the workers and the workers' processes."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.features.workers.values import INLINE_BYTES, MAX_VALUE_BYTES, Holder, Keeping, Manifest

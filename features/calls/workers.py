@@ -4,8 +4,6 @@
 route of each frame.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from functools import partial

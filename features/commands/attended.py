@@ -5,8 +5,6 @@ Nothing is persisted. The commands belong to one run of the program, and the mas
 `failover_timeout_s` if that program dies. What is launched where, and what runs again, is the engine's affair.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace

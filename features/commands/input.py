@@ -8,8 +8,6 @@ from a pipe, the run fails instead.
 The only buffer on the host is the task's pipe, which holds one chunk. So one chunk is on its way at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

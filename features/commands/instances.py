@@ -7,8 +7,6 @@ into the pipe, the instance does not run again. Once the instance is to run agai
 is left out. The ranks of a gang run again together, so one rank's byte decides for all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ An `OutputCursor` is a position in one file. Each `Reads.read` gets exactly one 
 or an error.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

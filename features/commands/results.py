@@ -1,7 +1,5 @@
 """The values that describe a command of `Commands`: its state, its location and its result."""
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

@@ -1,7 +1,5 @@
 """The state of one command and of its attempts, and the rules for what follows the end of an attempt."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 

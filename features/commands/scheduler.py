@@ -3,8 +3,6 @@
 A command is launched again only if its last launch provably never started, or if it has retries left.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Brings the output of commands to their listeners: while they run, or after each attempt."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

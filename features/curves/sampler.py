@@ -4,8 +4,6 @@ A young task is measured often, and an old one rarely. Intervals are powers of t
 their measurements. Nothing is persisted here: after a restart, the port goes on with the curves that it finds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """HTTP responses with the statuses, headers and texts of Apache Mesos 1.11.0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

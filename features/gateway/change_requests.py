@@ -4,8 +4,6 @@ A request is retried under the same operation id until a leader answers, so it t
 slow gets no copies, which would make it slower.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads the headers of an HTTP request by their grammar (RFC 9110), once for all endpoints."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Routes: the handler and the authentication realm of each path."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext
 from typing import NamedTuple

@@ -5,8 +5,6 @@ together with the number of the last one, so a crash neither loses a task nor co
 totals, and only after they are on disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple

@@ -9,11 +9,9 @@ job or only the history. Two queries are added:
 `jobs/forgotten` has one ForgottenJobs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -41,9 +39,7 @@ from mesos_actor.protocol.messages.jobs import ReadJob
 from mesos_actor.protocol.messages.questions import Query, QueryResult
 from mesos_actor.protocol.messages.registry import ClusterRecord, ClusterRecords, Command, FrameworkRecord
 from mesos_actor.protocol.senders import Sender
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import ForgottenJobs
+lazy from mesos_actor.protocol.rows.jobs import ForgottenJobs
 
 
 class JobRows(msgspec.Struct, frozen=True):

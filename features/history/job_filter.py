@@ -1,7 +1,5 @@
 """Reads a JobFilter from a query, applies it to records in memory, and cuts pages. `shell/ended_jobs` has the SQL."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

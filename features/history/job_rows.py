@@ -4,8 +4,6 @@ The column `record` holds what the other columns lack, as one deflated stream: t
 the condensed log. A listing inflates only the header.
 """
 
-from __future__ import annotations
-
 import zlib
 
 import msgspec

@@ -4,8 +4,6 @@ The recorder persists nothing. The registry holds an ended job until a majority'
 writes the registry's jobs again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice

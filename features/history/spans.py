@@ -1,7 +1,5 @@
 """The steps of a task from its submission to its exit, as `mesos-actor trace` and OpenTelemetry show them."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """An agent's usage counters, and the history row of a task."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Detects from a file's keys whether it describes a service, a batch, a cron job, a pool or the teams."""
 
-from __future__ import annotations
-
 import enum
 from typing import Any
 

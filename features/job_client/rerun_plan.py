@@ -7,8 +7,6 @@
 - The rest are the rerun's *leftovers*, so the outcome of the newest attempt is always that of the whole job.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -23,7 +21,7 @@ from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.resources.ranges import canonical
 from mesos_actor.protocol.suggestions import command
 
-Selection = Mapping[str, set[int]]
+type Selection = Mapping[str, set[int]]
 """A group's name -> some of its indexes."""
 MAX_NAMED_RANGES = 5
 """The most ranges of instances that a message names."""

@@ -1,7 +1,5 @@
 """Which of the variables of a user's shell, or of a program, may go to the cluster without being asked for."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

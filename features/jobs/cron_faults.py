@@ -4,18 +4,13 @@
 - A run is a fault while it holds back a time that is due more than an hour after its start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.jobs.cron_runs import Run, last_scheduled_success
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
 from mesos_actor.protocol.messages.jobs import Fault
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.cron import Cron
+lazy from mesos_actor.features.jobs.cron import Cron
 
 MAX_OVERRUN_S = 3_600
 """A run that holds back a time which is due more than this after its start is a fault. So a nightly job is reported at

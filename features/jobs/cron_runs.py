@@ -1,18 +1,13 @@
 """The records of a cron job: its runs, and the scheduled times that have finished."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.task_state import state_of_outcome
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.specs.cron import CronTiming, MakeSchedule
+lazy from mesos_actor.features.jobs.specs.cron import CronTiming, MakeSchedule
 
 MAX_PERIODS = 1_000
 """The most separate periods of finished times that a cron job remembers. Each time that has not finished ends one."""

@@ -4,20 +4,16 @@ The leader knows that share (actors/master_parts/problems/memory_share.py). Whoe
 the result into the work's definition, so the memory of submitted work never changes.
 """
 
-from __future__ import annotations
-
 import json
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from mesos_actor.protocol.messages.clients import Needs, QueryResult
 from mesos_actor.protocol.resources.bundle import MILLI
-
-if TYPE_CHECKING:
-    from mesos_actor.actors.built_in_framework import BuiltInFramework
-    from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
+lazy from mesos_actor.actors.built_in_framework import BuiltInFramework
+lazy from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 
 MEMORY_SHARE = "memory-share"
 """The name of the query for the default memory. It also begins the query's operation ids, and names the timer that

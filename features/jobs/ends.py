@@ -3,8 +3,6 @@
 `read_end` says what has happened, and whose fault it was. Each scheduler decides only what follows from that.
 """
 
-from __future__ import annotations
-
 import enum
 
 from mesos_actor.protocol.messages.values import Status

@@ -5,10 +5,6 @@ One host that crashes again and again says nothing about a task, so only differe
 months will meet several power cuts, so running forgives.
 """
 
-from __future__ import annotations
-
-from typing import TypeAlias
-
 from mesos_actor.protocol.ids import AgentId
 
 MAX_CUT_OFFS = 10
@@ -19,7 +15,7 @@ fro for ever.
 FORGIVE_US = 8 * 3_600 * 1_000_000
 """The running time of an attempt that forgives one earlier loss of a host."""
 
-LostHosts: TypeAlias = tuple[AgentId, ...]
+type LostHosts = tuple[AgentId, ...]
 """The different agents that were lost under one instance, oldest first."""
 
 

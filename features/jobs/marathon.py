@@ -4,21 +4,18 @@ Each setting is validated as it is added, so the result is always a valid servic
 listed, whether we know it or not. Source: Marathon's API types (app.raml, pod.raml, group.raml).
 """
 
-from __future__ import annotations
-
 import copy
 import math
 import re
 from collections.abc import Iterator
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from mesos_actor.features.jobs.specs.services import STOP_FIRST, service_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.variables import ESCAPE
 
-T = TypeVar("T")
-Table = dict[str, Any]
+type Table = dict[str, Any]
 _STATUS = re.compile(r"version(Info)?|tasks\w*|taskStats|deployments|lastTaskFailure|readinessCheckResults").fullmatch
 """What Marathon's API adds to a definition."""
 _ARCHIVE = re.compile(r"\.(zip|tar|tgz|tbz2|txz|tar\.(gz|bz2|xz))(\?|$)").search
@@ -50,7 +47,7 @@ class _Field:
     def items(self) -> list[tuple[str, _Field]]:
         return list(self._parts.items())
 
-    def read(self, default: T) -> T:
+    def read[T](self, default: T) -> T:
         """Return the value if it has the type of `default`, and else `default`."""
         is_int_for_float = type(self.value) is int and type(default) is float
         if type(self.value) is not type(default) and not is_int_for_float:

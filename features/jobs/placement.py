@@ -1,7 +1,5 @@
 """Fits tasks into offers. Pure; for the built-in frameworks and for custom ones."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

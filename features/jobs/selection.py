@@ -1,15 +1,11 @@
 """Decides which jobs a list has, for the command `jobs` and the web page."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mesos_actor.features.jobs.summary import CRON_LABEL, kind_of, state_of
 from mesos_actor.protocol.task_state import ENDED_JOB_STATES
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobStanding
+lazy from mesos_actor.protocol.rows.jobs import JobStanding
 
 
 class JobSelection(NamedTuple):

@@ -3,16 +3,11 @@
 To a user, every framework is a job, whoever runs its scheduler. Importing this module is cheap.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING
 
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE, JobState, state_of_outcome
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
-
+lazy from mesos_actor.protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
+lazy from mesos_actor.protocol.suggestions import command
 
 CRON_LABEL = "mesos-actor/cron"
 """The label of a batch that holds the id of the cron job whose run it is."""
@@ -124,8 +119,6 @@ def away_text(framework: JobRow) -> str:
     job = framework["job"]
     what = f"{job['kind']} {framework['name']} ({number}): its scheduler"
     if not job["complete"]:
-        from mesos_actor.protocol.suggestions import command  # rarely needed, and every listing loads this module
-
         fix = command("cancel", number)
         return f"{what} waits for the rest of the submission; if that was interrupted, remove the job with: {fix}"
 

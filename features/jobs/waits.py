@@ -1,15 +1,10 @@
 """Puts into words why a job waits, from the rows of the query `why`. The command `why` and the web page show that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.actors.master_parts.problems.problem import named
 from mesos_actor.features.jobs.summary import away_text
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.explanations import ExplainedJob, Explanation, HostRefusal
+lazy from mesos_actor.protocol.rows.explanations import ExplainedJob, Explanation, HostRefusal
 
 MAX_TEXTS = 3
 """The most different texts that are shown for one kind of reason."""

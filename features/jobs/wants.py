@@ -4,8 +4,6 @@ Each scheduler describes what it wants as `Demand`s, before it takes any offer, 
 to all of them. The leader also knows why a task waits. `WaitReporter` asks it, for whoever has a user to tell.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 

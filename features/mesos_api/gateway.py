@@ -4,8 +4,6 @@ The gateway of any master serves any client. It forwards calls to the leader and
 leader's state. Paths are those of Mesos; the prefix `/master` and a trailing slash are optional.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -4,8 +4,6 @@ The APIs are parts of the agent's own actor, so they read its tables directly an
 those of Mesos; the prefix `/slave(1)` and a trailing slash are optional.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from mesos_actor.actors.actor import Context, handles

@@ -7,8 +7,6 @@ The key makes a repeat harmless: a browser sends a request again by itself if a 
 `rights` only tells the browser which buttons to show.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Annotated, Literal, get_args
 

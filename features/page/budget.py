@@ -1,7 +1,5 @@
 """A rate limit (token buckets) on the work that open web pages cause in their server."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US
 
 ROWS_PER_TILE = 10

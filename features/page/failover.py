@@ -6,8 +6,6 @@ and only with a session. A browser never adds a session by itself, as it does a 
 applies beside one. So no page gains a right that it does not hold already.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace

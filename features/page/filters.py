@@ -2,8 +2,6 @@
 means to `jobs` and `tasks`. Any other word is searched for, in any case.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import chain
 

@@ -2,10 +2,6 @@
 answer.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from mesos_actor.features.gateway.answers import CallError
@@ -17,9 +13,7 @@ from mesos_actor.features.page.views import framework_row, task_row
 from mesos_actor.protocol.messages import questions
 from mesos_actor.protocol.messages.history import ENDED_JOBS, QueryHistory
 from mesos_actor.protocol.task_state import TaskState
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows import JsonObject
 
 _JOB_FILTERS = ("name", "numbers", "owner", "state", "cron_ids")
 _STATES = {

@@ -1,7 +1,5 @@
 """The actor of `mesos-actor page`: the web page alone, on a mirror of what the user's key may see."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from mesos_actor.actors.actor import Context, handles

@@ -5,11 +5,9 @@ wait. Its first look only notes a question, and the view is built again until th
 ask the leader in the same way for what depends on the viewer's rights, such as the problems.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -44,10 +42,8 @@ from mesos_actor.protocol.messages.watching import FrameworkRow, TaskRow
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
 from mesos_actor.protocol.task_state import TaskState, state_of_outcome
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import PastTask
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import PastTask
 
 MAX_LOOKUPS = 1_000
 """Limit on the lookups in the history that are cached."""

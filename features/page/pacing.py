@@ -1,7 +1,5 @@
 """Bounds the share of the leader's time that the repeated queries of open web pages take."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US
 
 PAUSE_FACTOR = 20

@@ -4,8 +4,6 @@ registry's replicas.
 There is one poll for all pages, and none while no page is open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -12,11 +12,9 @@ The answer is JSON, which has only an `error` if the question has failed. A gate
 the reader's rights are checked here, or by the leader for what is asked on the reader's behalf.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -51,9 +49,7 @@ from mesos_actor.protocol.messages.http import Headers, HttpRequest, HttpRespons
 from mesos_actor.protocol.messages.jobs import JobPage, ReadJob
 from mesos_actor.protocol.messages.page import ReadReport
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.explanations import Explanation
+lazy from mesos_actor.protocol.rows.explanations import Explanation
 
 MAX_READS = 200
 """Limit on unanswered reads. A team gets half of what the others leave."""

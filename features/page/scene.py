@@ -1,9 +1,7 @@
 """The input of the web page's views: the mirrored state as one principal may see it, and the page's own tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import Struct
 
@@ -14,12 +12,9 @@ from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.messages.events import ROLE_EVENT_KINDS
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.messages.watching import TaskRow
+lazy from mesos_actor.protocol.rows import JsonObject
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-
-
-Parts = dict[str, Any]
+type Parts = dict[str, Any]
 """The name of a server-sent event -> its data."""
 Query = Mapping[str, str]
 

@@ -10,8 +10,6 @@
 A part is sent when it has changed. Equal views are built and encoded once for all pages that may see the same.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -78,7 +76,7 @@ HEADERS = _headers()
 """The headers of the page's data."""
 _STREAM = (("Content-Type", "text/event-stream"), ("X-Accel-Buffering", "no"), *HEADERS)
 
-ViewKey = tuple[str, tuple[tuple[str, str], ...]]
+type ViewKey = tuple[str, tuple[tuple[str, str], ...]]
 """The key of a cached view: (the viewer's visibility, the view's name and parameters)."""
 
 

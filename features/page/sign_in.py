@@ -6,8 +6,6 @@ sends the latter as a bearer token. There is no cookie, since a cookie would als
 ports, and with HTTP requests that other sites cause.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

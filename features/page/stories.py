@@ -4,8 +4,6 @@ The journal does not link its events. The links follow from how the leader works
 agent is, and agents register again because a leader was elected. Events of one kind in a story are counted together.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from typing import Any

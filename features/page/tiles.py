@@ -3,8 +3,6 @@
 The mirror clears an agent's `made` when the agent changes, so a refresh recomputes only those tiles.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Iterable

@@ -3,13 +3,10 @@
 `id` names a framework or a host; `q` is a filter; `limit` bounds a list. A missing subject gives null, not an error.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from heapq import nlargest, nsmallest
 from itertools import batched, chain
-from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
@@ -32,11 +29,8 @@ from mesos_actor.protocol.messages.jobs import KIND_LABEL
 from mesos_actor.protocol.messages.jobs import KINDS as JOB_KINDS
 from mesos_actor.protocol.messages.watching import TaskRow
 from mesos_actor.protocol.resources.bundle import MILLI, Resources
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.jobs import JobStanding
-
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.jobs import JobStanding
 
 # -- tasks -------------------------------------------------------------------------------------------------------------
 
@@ -318,7 +312,7 @@ def frameworks(scene: Scene, query: Query) -> Parts:
 
     if selection.has_ended_jobs() and not kinds:
         cron_ids = selection.cron_ids([standing for _, standing in known if not jobs.has_ended(standing)])
-        for ids in batched(cron_ids, MAX_VALUES):
+        for ids in batched(cron_ids, MAX_VALUES, strict=False):
             runs = scene.finder.follow(ENDED_JOBS, cron_ids=",".join(ids), latest_runs="", **selection.match())
             found += map(mirror_job, runs or ())
     return _job_list(scene, [job for job in found if (not kinds or kind_of(job) in kinds) and has_words(job, words)])

@@ -2,8 +2,6 @@
 before it names a framework or a role.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.features.gateway.mirroring.mirrored_state import MirroredFramework, MirroredState

@@ -7,8 +7,6 @@
 - Only the first abort counts, and nothing follows it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import msgspec

@@ -3,8 +3,6 @@
 Specification: Flux RFC 13, "Simple Process Manager Interface v1".
 """
 
-from __future__ import annotations
-
 import json
 import re
 from itertools import groupby

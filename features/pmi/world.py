@@ -1,7 +1,5 @@
 """The description of an MPI world, which all its nodes get before it starts."""
 
-from __future__ import annotations
-
 
 class World:
     """The description of an MPI world: its nodes, their ranks, and its secrets. The ranks are numbered node by node.

@@ -5,8 +5,6 @@ A pass follows each allocation within a second, and each answer of a provider. I
 a commit leads to calls. So a deposed leader starts nothing, and a new one needs no recovery code.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping
 from itertools import count, islice

@@ -16,8 +16,6 @@ These rules keep money safe:
 What the provider has answered is kept only in memory. A new leader asks again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple, get_args
 

@@ -1,7 +1,5 @@
 """How long a provider may take to list a new instance. Before that, a list that lacks the instance proves nothing."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.messages.hosts import Pool

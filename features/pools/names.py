@@ -4,8 +4,6 @@ Six digits are random, so a name is not used twice. The others are a checksum wi
 its own hosts without any record, even if a provider lists those of others.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 

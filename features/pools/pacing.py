@@ -4,8 +4,6 @@ Few calls are in flight. When the provider turns one away with "not now", the po
 repeats the call. Each other answer allows one more again. Providers limit each action by itself, so each has a `Pace`.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol.backoff import Backoff
 

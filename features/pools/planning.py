@@ -4,8 +4,6 @@ Use is never looked at: a pool without hosts has none. Hosts that are starting c
 work does not start hosts twice. No job is bound to a host by this; the leader places the job when a host is there.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Literal, NamedTuple

@@ -1,9 +1,6 @@
 """The reports about a pool of rented hosts: its row in the query, its problems and its metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.master_parts.inspection.queries import amounts
@@ -16,9 +13,7 @@ from mesos_actor.features.pools.lifecycle import Lifecycle
 from mesos_actor.features.pools.survey import describe_host
 from mesos_actor.protocol.durations import rounded_up
 from mesos_actor.protocol.messages.hosts import PoolHost
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.hosts import PoolRow
+lazy from mesos_actor.protocol.rows.hosts import PoolRow
 
 HOUR_US = 3_600 * SECOND_US
 """One hour, the unit in which the use of hosts is reported."""

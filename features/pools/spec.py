@@ -1,7 +1,5 @@
 """Parses and validates the file that defines a pool of rented hosts."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Literal
 
 import msgspec

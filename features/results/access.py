@@ -2,8 +2,6 @@
 rights as at that agent.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles

@@ -3,8 +3,6 @@
 A drain saves these after the declared files. They expire like any sandbox, on their host and on the masters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from itertools import islice
 

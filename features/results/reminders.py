@@ -5,8 +5,6 @@ It stores nothing. Agents repeat their reports, and the masters' stores are aske
 missed a fetch or a deletion learns of it from the others when it is asked.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import islice
@@ -48,7 +46,7 @@ MAX_JOBS = 20
 MASTERS = "the masters"
 """The name of the place of saved results."""
 
-Places = dict[str, JobResults]
+type Places = dict[str, JobResults]
 """The name of each place that has results of one job, and those results."""
 
 

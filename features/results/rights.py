@@ -1,7 +1,5 @@
 """Decides who may give up a job's results, for agents and the leader alike."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import OperationId, Principal
 from mesos_actor.protocol.messages.checkpoints import Writer

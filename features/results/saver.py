@@ -5,8 +5,6 @@ batches (leftovers.py). Unsaved declared files and leftovers prevent a removal. 
 notice, so it saves after each task.
 """
 
-from __future__ import annotations
-
 from collections import ChainMap, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial

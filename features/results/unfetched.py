@@ -1,7 +1,5 @@
 """The agent's part that tells the leader of old and of lost unfetched results, and deletes a job's files on request."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from itertools import islice

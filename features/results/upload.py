@@ -5,11 +5,9 @@ A sandbox is listed first, so that its first piece can announce its size. The li
 content that it describes. So a declared path that can be listed has been saved completely.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,8 +20,7 @@ from mesos_actor.protocol.messages.results import ResultPiece, SaveResults
 from mesos_actor.protocol.messages.values import DirectoryEntry, FrameworkInfo
 from mesos_actor.protocol.validation.output_limit import HEAD_BYTES, head_of
 
-T = TypeVar("T")
-Steps: TypeAlias = Generator[ReadFile | ListFiles | SaveResults, Any, T]
+type Steps[T] = Generator[ReadFile | ListFiles | SaveResults, Any, T]
 """The generator of an upload, which yields requests without an id, and is sent the answers to reads and listings."""
 
 LOGS = (STEP_LOG, *STREAMS)

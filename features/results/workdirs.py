@@ -7,10 +7,7 @@ anything: their users repeat what is not answered.
 - An agent reads only for a job that has a task there, and only what was sent for that job's team.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -33,11 +30,9 @@ from mesos_actor.protocol.messages.results import (
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WORKDIRS_LABEL, WorkdirName
-
-if TYPE_CHECKING:
-    from mesos_actor.actors.agent import Agent
-    from mesos_actor.actors.master_parts.leader_term import LeaderTerm
-    from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
+lazy from mesos_actor.actors.agent import Agent
+lazy from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+lazy from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
 
 RESULTS = local("results")
 """The address of the master's port that stores results and workdirs."""

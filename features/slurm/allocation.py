@@ -1,7 +1,5 @@
 """A running Slurm job as one of its nodes sees it: its variables, and the names of its files."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

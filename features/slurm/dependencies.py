@@ -5,8 +5,6 @@ A dependency on a job's end is the batch's own: the leader wakes the waiting job
 of the waiting job, in the order of their indexes. A verdict other than UNMET never changes.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ They change nothing about where and when the job runs. But a script that requeue
 comment, so the records outlast requeues and leaders, and each task of an array can have a comment of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from mesos_actor.features.slurm.request import Request

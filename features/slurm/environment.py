@@ -2,8 +2,6 @@
 command runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from mesos_actor.features.slurm.allocation import REQUEST, Allocation

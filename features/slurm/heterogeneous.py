@@ -2,8 +2,6 @@
 node, the job is one gang with their nodes in turn.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

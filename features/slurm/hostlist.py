@@ -1,7 +1,5 @@
 """Slurm's lists of hosts, such as `n[1-3,7],gpu01`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from itertools import groupby, product

@@ -1,18 +1,13 @@
 """The cluster's hosts as Slurm's nodes. The attributes `partition` and `features` are lists with commas, and `gpu` is
 the type of the GPUs."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from mesos_actor.protocol.messages.quotas import DEFAULT_PARTITION
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.hosts import HostRow, PoolRow
-
+lazy from mesos_actor.protocol.rows.hosts import HostRow, PoolRow
 
 MAIN = DEFAULT_PARTITION
 """The partition of the hosts that name none, and the default."""

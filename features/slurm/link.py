@@ -14,8 +14,6 @@ Both ends follow the same rules:
 Consecutive releases meet here, so kinds may only be added. A receiver skips those that it does not know.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from enum import IntEnum

@@ -5,8 +5,6 @@ States come from the batch's records, so a change of leader does not change them
 pending again. The tasks only add hosts and times.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import json
@@ -460,7 +458,7 @@ def checked_request(text: str) -> Request | None:
     try:
         request = _decode_request(text)
         count = sum(map(len, request.ranges()))
-    except (msgspec.DecodeError, ValueError, TypeError, AttributeError, OverflowError, RecursionError):
+    except msgspec.DecodeError, ValueError, TypeError, AttributeError, OverflowError, RecursionError:
         return None
 
     is_well_formed = request.layout and len(request.files) == 3 and all(request.ranges())

@@ -1,7 +1,5 @@
 """Slurm's `--mail-type` and `--mail-user`: works out which mails are due between two listings of a job."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ cannot delay the leader.
 Nothing is stored. A new leader begins with the jobs as they are, so a change of leader can lose mails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

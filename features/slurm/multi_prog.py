@@ -1,7 +1,5 @@
 """Reads the file of `srun --multi-prog`, whose lines give ranks their programs: `0,2-3 ./worker --rank %t`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Sequence
 

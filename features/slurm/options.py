@@ -4,12 +4,12 @@ Slurm's units.
 The options are in `known_options`. Some may have a value or not, which Python's `getopt` lacks before 3.14.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
+lazy import difflib
+lazy import textwrap
 
 from mesos_actor.features.slurm.known_options.jobs import SBATCH
 from mesos_actor.features.slurm.known_options.rows import Option, Table
@@ -137,8 +137,6 @@ def _find_abbreviated(prefix: str, by_name: Mapping[str, Option]) -> Option:
         return by_name[names[0]]
     if names:
         raise BadOption(f"ambiguous option '--{prefix}'; try --{' or --'.join(names)}")
-
-    import difflib
 
     (nearest,) = difflib.get_close_matches(prefix, by_name, n=1) or ["help"]
     raise BadOption(f"unrecognized option '--{prefix}'; try --{nearest}")
@@ -459,8 +457,6 @@ def read_gpu_binding(options: Options) -> tuple[str, int]:
 
 def usage(command: str, table: Table) -> str:
     """Return the text of `--help`."""
-    import textwrap
-
     spellings = []
     for option in sorted(table.options, key=lambda option: option.name):
         if option.row.support != "done":

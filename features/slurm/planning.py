@@ -1,7 +1,5 @@
 """Turns the options of `sbatch` or `srun` into a Slurm job's `Request`, and the batch that runs it."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -9,13 +9,10 @@ in place of `ids`, one job that may have ended at any time.
 `slurm/ended` has the same rows for the history's jobs, which its `match` selects as that of `jobs/ended` does.
 """
 
-from __future__ import annotations
-
 from bisect import bisect, bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice, takewhile
-from typing import TYPE_CHECKING
 
 from mesos_actor.actors.master_parts.inspection.queries import (
     TASKS_PER_CANDIDATE,
@@ -35,10 +32,7 @@ from mesos_actor.features.slurm.request import LABEL
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.messages.registry import FrameworkRecord
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-
+lazy from mesos_actor.protocol.rows import JsonObject
 
 MAX_TASKS = 10_000
 """The most tasks that one job's row lists."""

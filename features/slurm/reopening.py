@@ -5,8 +5,6 @@ it gets a **continuation**: a rerun with the same definition and records, in whi
 commands show the continuation under the first job's id, in place of the jobs before it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from typing import Any

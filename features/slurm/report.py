@@ -2,15 +2,12 @@
 for a rerun.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math
 import re
 import shlex
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -23,10 +20,8 @@ from mesos_actor.features.slurm.listing import checked_request
 from mesos_actor.features.slurm.options import BadOption, Options, merged
 from mesos_actor.features.slurm.request import LABEL, NO_INDEX, Request, array_text, runs_of
 from mesos_actor.protocol.suggestions import command
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 OPTIONS_LABEL = "slurm/options"
 """The label that holds the options of `sbatch` which a rerun repeats, as JSON."""

@@ -4,8 +4,6 @@ keep it light.
 A job's id is its framework's number. The tasks of an array have the numbers that follow, but the last has the array's.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple

@@ -5,8 +5,6 @@ A script may succeed although a step was cut short. So the job has completed onl
 until this scheduler released the rank, and otherwise the rules of any gang apply.
 """
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence

@@ -3,11 +3,11 @@
 It is a file in the sandbox, so a step costs the masters nothing. Every `srun` imports this; keep it light.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import NamedTuple
+
+lazy import msgspec
 
 MAX_NAME_CHARS = 100
 """Limit on a step's name in the log."""
@@ -82,15 +82,13 @@ class StepRecord(NamedTuple):
 
 def parse_log(data: bytes) -> list[StepRecord]:
     """Return the steps by number. Other lines are skipped: the log may be cut at either end, and is a user's file."""
-    import msgspec
-
     records = {}
     for line in data.splitlines():
         try:
             fields = msgspec.json.decode(line, type=dict[str, int | str])
             fields = StepRecord._field_defaults | fields
             record = msgspec.convert([fields.get(name) for name in StepRecord._fields], StepRecord)
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             continue
         if all(0 <= value < 1 << 63 for value in record if isinstance(value, int)):
             records[record.number] = record

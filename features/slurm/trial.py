@@ -3,8 +3,6 @@
 The job stands in the queue of one forecast, so fair share, quotas and backfill count as for a real one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

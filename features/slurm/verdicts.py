@@ -1,7 +1,5 @@
 """Judges a `TaskDependency` by the listing of the job that it awaits. dependencies.py explains verdicts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.features.slurm.dependencies import IMPOSSIBLE, MET, UNMET

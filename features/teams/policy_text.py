@@ -1,7 +1,5 @@
 """Parses and formats quotas, weights and time limits, as operators write them in options and in the file of teams."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from mesos_actor.protocol.durations import duration_ms

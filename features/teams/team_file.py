@@ -3,8 +3,6 @@
 A team's table is two things in one: the access rule `@NAME`, and the quota, weight and time limits of the role `NAME`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping
@@ -38,7 +36,7 @@ TIME_KEYS = {"default_time": "default_ms", "max_time": "max_ms", "idle_limit": "
 """The field of TimeLimit for each key of the file of teams."""
 SECTIONS = ("", "teams", "people", "roles", "partitions")
 """The sections of the file of teams, in the order in which they are written."""
-Tables = dict[tuple[str, str], dict[str, object]]
+type Tables = dict[tuple[str, str], dict[str, object]]
 """The section and name of each table of a file -> its keys. The top of the file has neither."""
 
 

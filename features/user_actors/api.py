@@ -1,12 +1,18 @@
 """The classes that an actor's author uses: `Actor`, `Ref`, `Group` and the errors. See docs/python/actors.md."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import random
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, overload
+from typing import (
+    TYPE_CHECKING,  # noqa: TID251 - hides `__getattr__` from type checkers
+    Any,
+    Concatenate,
+    Protocol,
+    Self,
+    Unpack,
+    overload,
+)
 
 import msgspec
 
@@ -46,10 +52,6 @@ class OutcomeUnknown(ActorError):
     """
 
 
-A = TypeVar("A", bound="Actor")
-P = ParamSpec("P")
-R = TypeVar("R")
-R_co = TypeVar("R_co", covariant=True)
 Handler = Callable[..., Any] | str
 
 
@@ -66,7 +68,7 @@ def error_of(outcome: Outcome, data: bytes) -> ActorError:
     return _ERRORS[outcome](data.decode(errors="replace"))
 
 
-class Answer(Protocol[R_co]):
+class Answer[R_co](Protocol):
     """The future result of `ask`. On a real cluster, outside actors, it is a `concurrent.futures.Future`."""
 
     def result(self, timeout: float | None = None) -> R_co:
@@ -88,7 +90,7 @@ class Sender(Protocol):
     def tell(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None: ...
 
 
-class Ref(Generic[A]):
+class Ref[A: "Actor"]:
     """The address of an actor. It stays valid when the actor restarts or moves, and can be sent and persisted.
 
     The calls of one program or actor to one actor start in the order in which they were made.
@@ -103,11 +105,13 @@ class Ref(Generic[A]):
         self._sender = sender
 
     @overload
-    def ask(
+    def ask[**P, R](
         self, handler: Callable[Concatenate[A, P], Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> Answer[R]: ...
     @overload
-    def ask(self, handler: Callable[Concatenate[A, P], R], /, *args: P.args, **kwargs: P.kwargs) -> Answer[R]: ...
+    def ask[**P, R](
+        self, handler: Callable[Concatenate[A, P], R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Answer[R]: ...
     @overload
     def ask(self, handler: str, /, *args: Any, **kwargs: Any) -> Answer[Any]: ...
     def ask(self, handler: Handler, /, *args: Any, **kwargs: Any) -> Answer[Any]:
@@ -127,7 +131,7 @@ class Ref(Generic[A]):
         return self._sender.ask(self, handler, args, kwargs)
 
     @overload
-    def tell(self, handler: Callable[Concatenate[A, P], Any], /, *args: P.args, **kwargs: P.kwargs) -> None: ...
+    def tell[**P](self, handler: Callable[Concatenate[A, P], Any], /, *args: P.args, **kwargs: P.kwargs) -> None: ...
     @overload
     def tell(self, handler: str, /, *args: Any, **kwargs: Any) -> None: ...
     def tell(self, handler: Handler, /, *args: Any, **kwargs: Any) -> None:
@@ -187,7 +191,7 @@ class Ref(Generic[A]):
             raise _no_attribute("Ref", name, f"ref.ask({name!r}, ...).result(), or ref.tell({name!r}, ...)")
 
 
-class Group(Generic[A]):
+class Group[A: "Actor"]:
     """The references to the actors of a group, in the order of their spawning. It can be sent and persisted."""
 
     __slots__ = ("members",)
@@ -196,11 +200,11 @@ class Group(Generic[A]):
         self.members = tuple(members)
 
     @overload
-    def ask_all(
+    def ask_all[**P, R](
         self, handler: Callable[Concatenate[A, P], Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> list[Answer[R]]: ...
     @overload
-    def ask_all(
+    def ask_all[**P, R](
         self, handler: Callable[Concatenate[A, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> list[Answer[R]]: ...
     def ask_all(self, handler: Callable[..., Any], /, *args: Any, **kwargs: Any) -> list[Answer[Any]]:
@@ -216,7 +220,7 @@ class Group(Generic[A]):
         """
         return [member.ask(handler, *args, **kwargs) for member in self.members]
 
-    def tell_all(self, handler: Callable[Concatenate[A, P], Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
+    def tell_all[**P](self, handler: Callable[Concatenate[A, P], Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Tell every member.
 
         Args:
@@ -400,7 +404,7 @@ class Actor:
         """Return the address of the actor `name`. Calls to it fail with NotDelivered while there is no such actor."""
         return Ref(checked_name("name", name), self._services)
 
-    def spawn(
+    def spawn[A: Actor](
         self,
         kind: type[A],
         /,
@@ -500,7 +504,7 @@ class Actor:
         """Return an awaitable that completes after `delay_s` seconds."""
         return self._services.sleep(delay_s)
 
-    def run_blocking(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
+    def run_blocking[**P, R](self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
         """Run `function` in a thread, after this turn's commit. Await its result or exception. The function may block
         and start processes, but must not use the actor or a reference.
 

@@ -6,8 +6,6 @@ frames are repeated and no call starts twice. When the session ends, the calls t
 next incarnation. The others end as unknown, unless they may be retried.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Protocol

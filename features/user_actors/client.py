@@ -1,7 +1,5 @@
 """The part of a user's program that communicates with its actors and their supervisor."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

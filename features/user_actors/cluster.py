@@ -1,13 +1,11 @@
 """The operations of a program on its actors, which are the same in one process, across hosts and in the simulator."""
 
-from __future__ import annotations
-
 import abc
 import inspect
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Protocol, Self, TypeVar, Unpack
+from typing import Any, NamedTuple, NoReturn, Protocol, Self, Unpack
 
 import msgspec
 
@@ -53,11 +51,7 @@ from mesos_actor.features.workers.values import Handle, Outbox, Parcel
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
 from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 from mesos_actor.protocol.passed_variables import LASTING_PREFIX
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.specs.jobs import TaskSpec
-
-A = TypeVar("A", bound=Actor)
+lazy from mesos_actor.features.jobs.specs.jobs import TaskSpec, batch_spec
 
 DEFAULTS = {"cpus": 0.1}
 """The default resources of an actor that differ from those of a task."""
@@ -139,7 +133,7 @@ class BaseCluster(abc.ABC):
         self._codec = Codec(self, make_array)
         self._owns_actors = self._is_closed = False
 
-    def spawn(
+    def spawn[A: Actor](
         self,
         kind: type[A],
         /,
@@ -174,7 +168,7 @@ class BaseCluster(abc.ABC):
         name = new_name(kind, self._token()) if name is None else name
         return self._spawn(kind, args, [checked_name("name", name)], group, options)[0]
 
-    def spawn_group(
+    def spawn_group[A: Actor](
         self, kind: type[A], size: int, /, *args: Any, name: str | None = None, **options: Unpack[SpawnOptions]
     ) -> Group[A]:
         """Like `spawn`, for the members `NAME-0` to `NAME-(size - 1)` of the group `name`. They are spread over the
@@ -334,7 +328,7 @@ class BaseCluster(abc.ABC):
 
     # -- requests ------------------------------------------------------------------------------------------------------
 
-    def _spawn(
+    def _spawn[A: Actor](
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
     ) -> list[Ref[A]]:
         outbox = None if options.get("detached") else self._outbox
@@ -463,10 +457,6 @@ def task_keys(kind: type[Actor], options: SpawnOptions) -> dict[str, Any]:
 
 def plain_task(keys: dict[str, Any]) -> TaskSpec:
     """Check the keys of an actor that needs no admission, because it has no files and no image of its own."""
-    from mesos_actor.features.jobs.specs.jobs import (
-        batch_spec,  # most workers spawn nothing, and start sooner without the specs
-    )
-
     for key in filter(keys.__contains__, OF_THE_PROCESS):
         raise InvalidInput(f"{key}: a child has that of its parent; give it to the parent's spawn")
     with errors_by_option():

@@ -1,7 +1,5 @@
 """Encodes the arguments and results of calls as msgpack, and checks them against the handlers' annotations."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import enum
@@ -89,8 +87,8 @@ _DECODING_ERRORS = (
     AttributeError,
     RecursionError,
 )
-MakeArray = Callable[[str, tuple[int, ...], bytes | memoryview], Any]
-_Plan = tuple[list[Decoder[Any]], list[Decoder[Any]]]
+type MakeArray = Callable[[str, tuple[int, ...], bytes | memoryview], Any]
+type _Plan = tuple[list[Decoder[Any]], list[Decoder[Any]]]
 """The decoders of a call's positional and keyword arguments."""
 
 
@@ -185,7 +183,7 @@ def _packed_extension(packer: Packer, value: Any) -> Any:
 
 
 _INLINE_ENCODER = Encoder(enc_hook=_inline_extension)
-Arguments = tuple[tuple[Any, ...], dict[str, Any]]
+type Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 
 def encode_arguments(

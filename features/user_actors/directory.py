@@ -5,8 +5,6 @@ Restart types, strategies and restart intensity follow Erlang/OTP's `supervisor`
 must send no answer before they are durable.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import Literal

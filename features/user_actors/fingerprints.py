@@ -1,8 +1,6 @@
 """Digests of an actor's code and arguments, by which a `spawn` of a name that is taken knows whether it means the same
 actor. Pickles and the order of sets differ between two runs of one script, so neither goes into them."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 from collections import deque

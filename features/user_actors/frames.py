@@ -1,7 +1,5 @@
 """The messages that the callers, workers and supervisor of users' actors exchange, and their limits."""
 
-from __future__ import annotations
-
 import enum
 import re
 from typing import Annotated, Literal

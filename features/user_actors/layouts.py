@@ -4,8 +4,6 @@ The sender describes the value's layout (value_types.py), and the receiver appli
 `Any`. A layout cannot rebuild a class of the user's own, so there such a value is refused.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 from collections import Counter, OrderedDict, deque

@@ -6,8 +6,6 @@ retryable call that has persisted something. It is part of the same commit, so a
 from the receipt instead of applying the call again.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Callable, Mapping

@@ -2,8 +2,6 @@
 and masters.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -142,7 +140,7 @@ class ActorSupervisor(BuiltInFramework):
             return
         try:
             message = _FROM_WORKER.decode(data)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             self.shut_down_executor(agent_id, executor_id)  # its actors fail, and their supervision applies
         else:
             if answer := self.directory.on_worker(executor_id, message, self.now_s):

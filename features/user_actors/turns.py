@@ -2,8 +2,6 @@
 results until they arrive. `Turns` runs the user's handlers, coroutines and timers, with all effects of a turn or none.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import random

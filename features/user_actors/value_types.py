@@ -6,8 +6,6 @@ A call's annotations say what to make of these again. A persisted value has no a
 nowhere else: stored data cannot make a worker import or call anything.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Collection, Iterable

@@ -7,8 +7,6 @@ Two rules keep an incarnation that was replaced harmless. The supervisor commits
 an incarnation runs turns only in its tenure, whose end the supervisor awaits before it starts the next incarnation.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import deque

@@ -2,10 +2,8 @@
 worker in it.
 """
 
-from __future__ import annotations
-
 import hashlib
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -14,9 +12,7 @@ from mesos_actor.protocol.environment import PYTHON
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri
 from mesos_actor.protocol.messages.values.commands import WORKDIR_SCHEME
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.specs.jobs import TaskSpec
+lazy from mesos_actor.features.jobs.specs.jobs import TaskSpec
 
 BUILDING = b"%"
 """First byte of the message that a worker repeats while it builds its environment; a text for the user follows."""

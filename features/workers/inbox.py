@@ -13,8 +13,6 @@
 Questions and answers may be lost, repeated or reordered.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable, Hashable, Iterable

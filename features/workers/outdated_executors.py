@@ -4,20 +4,14 @@
 A scheduler cannot do that itself, since only an offer tells it of an executor, and a full host makes no offer.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.protocol.messages.agents import ShutdownExecutor
 from mesos_actor.protocol.messages.jobs import EXECUTORS_LABEL
 from mesos_actor.protocol.task_state import TERMINAL
-
-if TYPE_CHECKING:
-    from mesos_actor.actors.master_parts.leader_term import LeaderTerm
-    from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
-    from mesos_actor.protocol.ids import FrameworkId
+lazy from mesos_actor.actors.master_parts.leader_term import LeaderTerm
+lazy from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry
+lazy from mesos_actor.protocol.ids import FrameworkId
 
 LOOK_EVERY_US = 10 * SECOND_US
 """The interval at which the leader checks for idle executors with outdated code."""

@@ -7,8 +7,6 @@ for the parts that the worker's host lacks, and keeps them in that host's `Store
 A **kept** part is one of a result that `keep` has left on a worker. The program has only its name; see shell/kept.py.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import deque
 from collections.abc import Iterable, Iterator

@@ -6,8 +6,6 @@ Each search has 200 fits. The backends alternate, with warm workers. Prints the 
 rounds' speed ratios: above 1, the cluster is faster.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

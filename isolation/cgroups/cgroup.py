@@ -7,8 +7,6 @@ CgroupError with the file and the rejected value, or InvalidInput for invalid na
 Kernel document: Documentation/admin-guide/cgroup-v2.rst. Mesos: src/linux/cgroups2.cpp.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools
@@ -17,7 +15,6 @@ import select
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 from mesos_actor.isolation.cgroups.files import CgroupNode, CgroupTotals, CgroupUsage, totals_of, usage_of
 from mesos_actor.isolation.cgroups.limits import DEFAULTS, NOT_EVERYWHERE, Write
@@ -37,7 +34,6 @@ moment. (Mesos: 5000 times 1 ms too)
 MAX_DEPTH = 32
 """The most levels of cgroups below a container that are removed with it."""
 
-T = TypeVar("T")
 GONE = (errno.ENOENT, errno.ENODEV)
 """The error numbers that mean that a cgroup no longer exists."""
 
@@ -137,7 +133,7 @@ class Cgroup:
         """Whether the cgroup or a descendant has a live process."""
         return self._read(lambda: self.node.core.events.get("populated")) == 1
 
-    def _read(self, read: Callable[[], T]) -> T | None:
+    def _read[T](self, read: Callable[[], T]) -> T | None:
         """Return the result of `read`, or None if the cgroup is gone."""
         try:
             return read()

@@ -20,8 +20,6 @@ Documentation/admin-guide/cgroup-v2.rst, "Cpuset Interface Files".
 Topology: Documentation/ABI/stable/sysfs-devices-node, Documentation/admin-guide/cputopology.rst.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Collection, Iterable, Sequence

@@ -15,8 +15,6 @@ has less detail.
 Kernel: mm/oom_kill.c (`dump_oom_summary`, `__oom_kill_process`); Documentation/ABI/testing/dev-kmsg.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

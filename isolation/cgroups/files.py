@@ -11,8 +11,6 @@ during the read.
 Kernel document: Documentation/admin-guide/cgroup-v2.rst.
 """
 
-from __future__ import annotations
-
 import errno
 
 # mypy: allow-subclassing-any

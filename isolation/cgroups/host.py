@@ -7,8 +7,6 @@ reads; `cgroup.make_tree` makes the changes.
 Kernel document: Documentation/admin-guide/cgroup-v2.rst, "Delegation". systemd: docs/CGROUP_DELEGATION.md.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable

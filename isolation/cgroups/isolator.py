@@ -10,8 +10,6 @@ A team's cgroup gets the CPU weight of its containers' requests together. A cont
 Mesos: src/slave/containerizer/mesos/isolators/cgroups2/ (cgroups2.cpp; controllers/cpu.cpp, memory.cpp).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

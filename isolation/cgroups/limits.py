@@ -18,8 +18,6 @@ Kernel document: Documentation/admin-guide/cgroup-v2.rst. All values are integer
 microseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

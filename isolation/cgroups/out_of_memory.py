@@ -7,8 +7,6 @@
 All state is in the cgroup and in the kernel's log, and so outlasts the agent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

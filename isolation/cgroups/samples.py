@@ -1,7 +1,5 @@
 """Measures containers by their cgroups. pipeline/peaks.py finds the peak of memory from these readings."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.isolation.cgroups.cgroup import Cgroup

@@ -5,8 +5,6 @@ A session's process starts with nearly 1,000, and so goes before the task's own.
 process holds is taken off its score. So the victim is the command that has grown since, and not the training in tmux.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

@@ -10,8 +10,6 @@ Two agents on a host use different subtrees or names. The layout follows from a 
 processes cannot enable controllers for its children. Errors are as in cgroup.py.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

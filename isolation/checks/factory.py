@@ -1,12 +1,13 @@
 """Builds the port that runs tasks' checks on a real host, and chooses the prober for each check."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from mesos_actor.isolation.checks.port import ChecksPort, Prober
 from mesos_actor.protocol.messages.containers import LISTENERS, StartCheck
 from mesos_actor.protocol.messages.values import COMMAND
+lazy from mesos_actor.isolation.checks.gauges import CommandGauge, HttpGauge
+lazy from mesos_actor.isolation.checks.probers import CommandProber, ListenerProber, NetworkProber
+lazy from mesos_actor.isolation.exec_sessions.target import Targets
 
 
 def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
@@ -15,14 +16,8 @@ def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
     running_http_gauges: list[str] = []
 
     def make_prober(request: StartCheck) -> Prober:
-        # Imported here, so that an agent without checks does not load TLS.
-        from mesos_actor.isolation.checks.probers import CommandProber, ListenerProber, NetworkProber
-        from mesos_actor.isolation.exec_sessions.target import Targets
-
         targets = Targets(work_dir, has_cgroups)
         if request.sample is not None:
-            from mesos_actor.isolation.checks.gauges import CommandGauge, HttpGauge
-
             if request.check.kind == COMMAND:
                 return CommandGauge(request, targets, running, request.sample.gauge)
             return HttpGauge(request, targets, running_http_gauges, request.sample.gauge)

@@ -3,8 +3,6 @@
 The task chooses the answer and the agent's own process parses it, so every step has a bound.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import math
@@ -88,7 +86,7 @@ def _in_json(text: str, pattern: str) -> Iterator[float]:
     """Whole paths are compared, since keys may have dots themselves, as those of Dropwizard's metrics do."""
     try:
         document = msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise InvalidInput("the answer is not JSON") from None
 
     pattern = "." + re.sub(r"[\[?]", r"[\g<0>]", pattern)
@@ -211,7 +209,7 @@ class HttpGauge(NetworkProber):
             body = yield from _receive_body(connection)
         except InvalidInput as error:
             return None, str(error)
-        except (HTTPException, OverflowError):
+        except HTTPException, OverflowError:
             return None, "the answer is not HTTP, or has too many headers or chunks"
         return read_number(body, self._gauge)
 

@@ -4,8 +4,6 @@ A probe is a generator that never blocks. Probes start and are polled in batches
 than a probe does. A timeout counts only the planned waits, so a stalled agent fails no task.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
@@ -35,9 +33,9 @@ LISTENER_PAUSES_MS = (500, 500, 1_000, 1_000, 2_000, 5_000, 10_000, 10_000, 30_0
 milliseconds, and some ports are never bound.
 """
 
-Outcome = tuple[int | None, str]
+type Outcome = tuple[int | None, str]
 """The outcome of a probe: the `code` and `text` of a ProbeResult."""
-Probe = Generator[bool, None, Outcome]
+type Probe = Generator[bool, None, Outcome]
 """A running probe: a generator that yields True while it waits for the task, and False while it waits for the agent's
 own preparations.
 """
@@ -69,8 +67,8 @@ class ChecksPort(BasePort):
     def __init__(self, make_prober: Callable[[StartCheck], Prober]) -> None:
         self._make_prober = make_prober
         #: Container -> purpose -> a generator that yields the milliseconds until its next step.
-        self.checks: dict[ContainerId, dict[str, Generator[int, None, None]]] = {}
-        self._batches: dict[int, list[Generator[int, None, None]]] = {}
+        self.checks: dict[ContainerId, dict[str, Generator[int]]] = {}
+        self._batches: dict[int, list[Generator[int]]] = {}
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
@@ -83,14 +81,14 @@ class ChecksPort(BasePort):
                 checks[message.purpose] = self._steps_of(sender, message)
                 self._step([checks[message.purpose]])
 
-    def _steps_of(self, agent: Address, request: StartCheck) -> Generator[int, None, None]:
+    def _steps_of(self, agent: Address, request: StartCheck) -> Generator[int]:
         if request.sample is not None:
             return self._sample(agent, request, request.sample)
         if request.purpose == LISTENERS:
             return self._await_listener(agent, request)
         return self._run(agent, request)
 
-    def _step(self, batch: list[Generator[int, None, None]]) -> None:
+    def _step(self, batch: list[Generator[int]]) -> None:
         waits = [(check, self._next_wait_ms(check)) for check in batch]
         now_ms = self._outlet.now_us() // 1_000
         for check, wait_ms in waits:
@@ -103,20 +101,20 @@ class ChecksPort(BasePort):
                     grid_ms = 1
                 self._batch_at((now_ms + wait_ms + grid_ms // 2) // grid_ms * grid_ms, now_ms).append(check)
 
-    def _next_wait_ms(self, check: Generator[int, None, None]) -> int | None:
+    def _next_wait_ms(self, check: Generator[int]) -> int | None:
         try:
             return next(check, None)
         except Exception:  # noqa: BLE001 - a bug in one check must not end the others of its batch
             self._outlet.log("check_crashed", "error", traceback=traceback.format_exc())
             return None
 
-    def _batch_at(self, due_ms: int, now_ms: int) -> list[Generator[int, None, None]]:
+    def _batch_at(self, due_ms: int, now_ms: int) -> list[Generator[int]]:
         if due_ms not in self._batches:
             self._batches[due_ms] = []
             self._outlet.call_later((due_ms - now_ms) * 1_000, lambda: self._step(self._batches.pop(due_ms)))
         return self._batches[due_ms]
 
-    def _run(self, agent: Address, request: StartCheck) -> Generator[int, None, None]:
+    def _run(self, agent: Address, request: StartCheck) -> Generator[int]:
         check = request.check
         container_id = request.launch.container_id
         last_code = None
@@ -142,7 +140,7 @@ class ChecksPort(BasePort):
                         interval_ms = check.interval_ms
                 yield from _pause(interval_ms)
 
-    def _await_listener(self, agent: Address, request: StartCheck) -> Generator[int, None, None]:
+    def _await_listener(self, agent: Address, request: StartCheck) -> Generator[int]:
         """Probe until something listens, and report that only if clients cannot reach it."""
         container_id = request.launch.container_id
         with closing(self._make_prober(request)) as prober:
@@ -159,7 +157,7 @@ class ChecksPort(BasePort):
                 if code is not None:
                     return
 
-    def _sample(self, agent: Address, request: StartCheck, sample: SampleTask) -> Generator[int, None, None]:
+    def _sample(self, agent: Address, request: StartCheck, sample: SampleTask) -> Generator[int]:
         """Probe once. A task without checks gets no StopChecks, so this leaves nothing behind."""
         try:
             with closing(self._make_prober(request)) as prober:
@@ -183,7 +181,7 @@ class ChecksPort(BasePort):
             self._stop(container_id)
 
 
-def _pause(total_ms: int) -> Generator[int, None, None]:
+def _pause(total_ms: int) -> Generator[int]:
     for left_ms in range(total_ms, 0, -MAX_WAIT_MS):
         yield min(left_ms, MAX_WAIT_MS)
 

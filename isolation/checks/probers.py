@@ -6,8 +6,6 @@ arrive. Any other check only asks whether the program lives, so loopback will do
 Command probes run as exec sessions and so share the task's container, user and limits.
 """
 
-from __future__ import annotations
-
 import errno
 import functools
 import os
@@ -233,7 +231,7 @@ class NetworkProber:
         code = yield from _read_status(connection, MAX_READS if self._check.kind == HTTPS else 1)
         return code, f"port {self._check.port}: no HTTP response" if code is None else f"HTTP status {code}"
 
-    def _connect(self, connection: socket.socket, address: tuple[str, int], waits: bool) -> Generator[bool, None, None]:
+    def _connect(self, connection: socket.socket, address: tuple[str, int], waits: bool) -> Generator[bool]:
         """Unless it `waits`, the first `send` waits for the connection, or raises the connection's error."""
         number = connection.connect_ex(address)
         if number == errno.EADDRNOTAVAIL:

@@ -56,8 +56,6 @@ Standard library only. A failed step raises SpawnError; nothing is skipped silen
 because the launcher may be older than the agent.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any

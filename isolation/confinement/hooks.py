@@ -6,10 +6,10 @@ finds the container's root through an OCI bundle, so one is made in memory, wher
 Standard library only. Source: OCI runtime-spec, config.md ("CreateContainer Hooks") and runtime.md ("State").
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any
+lazy import json
+lazy import subprocess
 
 from mesos_actor.isolation.inside import closed_after
 from mesos_actor.isolation.spawn_errors import SpawnError, step
@@ -23,8 +23,6 @@ MAX_QUOTED_BYTES = 500
 
 def make_bundle(bundle: str) -> str:
     """Cover the directory with an empty bundle, and return the mount point for the root. Raises SpawnError."""
-    import json  # here, since most launchers never run a hook
-
     root = f"{bundle}/rootfs"
     with step("make the bundle for the driver's hooks"):
         with closed_after(os.open(bundle, os.O_PATH | os.O_DIRECTORY)) as directory:
@@ -38,9 +36,6 @@ def make_bundle(bundle: str) -> str:
 
 def run_hook(hook: dict[str, Any], bundle: str) -> None:
     """Run one of `hooks` in entry.py to its end. Raises SpawnError."""
-    import json
-    import subprocess
-
     name = " ".join((hook["path"], *hook["args"][1:2]))
     unique = os.urandom(8).hex()
     state = {"ociVersion": OCI_VERSION, "id": unique, "status": "creating", "pid": os.getpid(), "bundle": bundle}

@@ -10,8 +10,6 @@ and with it the team's files. With a persistent volume it keeps its own id, whic
 images, unless the data there has only the team's. The host's root is never mapped.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import struct

@@ -6,8 +6,6 @@ user's, or the host uses an id in it, the user gets the next free one. The choic
 volumes depend on it: `<directory>/<first id>` is a symbolic link whose text is the user's id.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Iterable, Iterator

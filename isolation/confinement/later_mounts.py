@@ -4,8 +4,6 @@ Such a mount arrives with the host's flags, not with the volume's `ro`, `nosuid`
 privileges, so `nosuid` is not missed. A volume that depends on one of the other two keeps the mounts of its start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 

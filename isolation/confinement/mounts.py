@@ -9,8 +9,6 @@ Without an image, the host's root is kept and mount points must already exist: n
 Standard library only. Raises SpawnError. Kernel document: Documentation/filesystems/mount_api.rst.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

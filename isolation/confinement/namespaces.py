@@ -16,8 +16,6 @@ The loops of both are in wait_loops.py. With `no_init`, process 1 forks no comma
 Standard library only. Raises SpawnError. Kernel documents: namespaces(7), pid_namespaces(7), user_namespaces(7).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -4,8 +4,6 @@
 child. Settings that are known to fail are rejected here, with the field, the value and the fix.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import posixpath

@@ -6,8 +6,6 @@ install the filter. Standard library only. Raises SpawnError. Kernel documents: 
 Mesos: src/slave/containerizer/mesos/launch.cpp.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

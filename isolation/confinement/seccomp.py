@@ -11,8 +11,6 @@ checks the call numbers against libseccomp if it is installed.
 Sources: moby, profiles/seccomp/default_linux.go; kernel document: Documentation/userspace-api/seccomp_filter.rst.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection
 from typing import Final, NamedTuple
@@ -133,7 +131,7 @@ _NUMBER = 0
 _ARCH = 4
 _ARGUMENTS = 16
 
-_Block = list[tuple[int, int, int, int]]
+type _Block = list[tuple[int, int, int, int]]
 
 
 def default_program(capabilities: Collection[str], machine: str) -> bytes:

@@ -5,8 +5,6 @@ command's status. It needs neither the agent nor the launcher. To attach a clien
 descriptors INPUT and TERMINAL through /proc. Its loop is in wait_loops.py. Standard library only.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

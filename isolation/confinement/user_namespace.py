@@ -6,8 +6,6 @@ apply to files and processes with the team's ids, but not to its network or its 
 Standard library only. Kernel documents: user_namespaces(7), Documentation/filesystems/idmappings.rst.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

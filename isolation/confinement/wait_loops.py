@@ -5,8 +5,6 @@ namespaces.py describes the waiter and init, and terminal.py the relay. They are
 nothing any more. The functions here never return, and raise OSError if they cannot go on. Standard library only.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

@@ -3,8 +3,6 @@
 Source: cncf-tags/container-device-interface, SPEC.md. `nvidia-ctk cdi generate` writes such a file.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Any, Final
 

@@ -6,8 +6,6 @@ node for that. A server's console chip is neither. Everything is read below a gi
 Kernel documents: Documentation/ABI/testing/sysfs-bus-pci, Documentation/gpu/drm-uapi.rst.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

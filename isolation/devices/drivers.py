@@ -1,7 +1,5 @@
 """Gives a container with an image the driver of its GPUs: the files, variables and hooks that their CDI files name."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any

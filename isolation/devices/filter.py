@@ -11,8 +11,6 @@ Kernel document: Documentation/admin-guide/cgroup-v2.rst, "Device controller"; s
 bpf_cgroup_dev_ctx in include/uapi/linux/bpf.h.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

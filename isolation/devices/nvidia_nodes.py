@@ -4,8 +4,6 @@ After a boot, many hosts lack them until a CUDA program has run the set-user-ID 
 cannot do that, so the agent does.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

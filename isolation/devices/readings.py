@@ -3,11 +3,11 @@
 A broken driver may never answer, so call this apart from the loop. Kernel document: Documentation/gpu/amdgpu/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
+
+lazy import pynvml
 
 from mesos_actor.isolation.cgroups.files import text_of
 from mesos_actor.isolation.devices.discovery import AMD, NVIDIA, Gpu
@@ -45,8 +45,6 @@ def _read_nvidia(addresses: Sequence[str]) -> dict[str, GpuReading]:
     if not addresses:
         return {}
 
-    import pynvml
-
     # An open NVML would keep the operator from resetting a card or unloading the driver.
     try:
         pynvml.nvmlInit()
@@ -62,8 +60,6 @@ def _read_nvidia_card(address: str) -> GpuReading:
     """Read one card through NVML. Each query can fail by itself: a card with MIG reports its model, but not its
     utilization.
     """
-    import pynvml
-
     errors = []
 
     def ask(question: Callable[[Any], Any]) -> Any:

@@ -1,7 +1,5 @@
 """Selects the host's GPUs that an agent may assign to tasks, and checks which of them are present."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Iterable, Sequence
@@ -60,7 +58,7 @@ class GpuSelection:
         self._file = work_dir / BINDINGS_FILE
         try:
             saved = msgspec.json.decode(self._file.read_bytes(), type=_Bindings)
-        except (FileNotFoundError, msgspec.DecodeError):  # only a crash of the host tears the file
+        except FileNotFoundError, msgspec.DecodeError:  # only a crash of the host tears the file
             return
         if (saved.boot_id, saved.count, saved.names) == (boot_id(), self._count, self._names):
             self._addresses = saved.addresses

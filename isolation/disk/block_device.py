@@ -9,8 +9,6 @@ Reads sysfs under `root`, so tests can fake a host. Kernel documents: Documentat
 Documentation/admin-guide/cgroup-v2.rst, "IO Interface Files".
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable

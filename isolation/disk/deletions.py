@@ -5,8 +5,6 @@ listed and missing was deleted. It goes from the merged folder too, unless anoth
 alter the list, but so only deletes its own files. Without a readable list, nothing is deleted.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
@@ -27,7 +25,7 @@ MAX_ENTRIES = 100_000
 MAX_LIST_BYTES = 32 << 20
 """The most bytes that are read of the list of inherited entries. Deletions beyond this bound are not noticed."""
 
-Version = tuple[bytes, str]
+type Version = tuple[bytes, str]
 """An entry's path, and its time and size. These are empty for a directory."""
 
 _NO_LINK = os.O_NOFOLLOW | os.O_CLOEXEC
@@ -74,7 +72,7 @@ def _read_list(folder: int) -> dict[bytes, str]:
             return {}
         with open(os.open(LIST_NAME, os.O_RDONLY | os.O_NONBLOCK | _NO_LINK, dir_fd=folder), "rb") as file:
             return msgspec.msgpack.decode(file.read(MAX_LIST_BYTES), type=dict[bytes, str])
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeError:
         return {}
 
 

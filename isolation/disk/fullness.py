@@ -4,8 +4,6 @@ Two watermarks prevent flapping: a disk becomes full when free space falls below
 it reaches the high one.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 from mesos_actor.protocol.space import UNLIMITED_BYTES
@@ -23,7 +21,7 @@ SHORTEST_LOOK_S = 0.05
 FULL_LOOK_S = 0.5
 """The interval between two checks of free space while the disk is full."""
 
-Lacking = Literal["", "space", "inodes"]
+type Lacking = Literal["", "space", "inodes"]
 
 
 class Space(NamedTuple):

@@ -8,8 +8,6 @@ the limit ends its tasks. Tasks still start in it, or nobody could make space. S
 measured, none starts at REFUSAL_FACTOR times the limit.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

@@ -4,8 +4,6 @@ The image is a file in the directory on which it is mounted. So no task can reac
 is not mounted, as after a reboot. It is never unmounted, because tasks outlive the agent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

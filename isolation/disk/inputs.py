@@ -6,8 +6,6 @@ nothing. After a restart of the agent, a sandbox is synced whole. A drain reads 
 That note is not synced, since without it the inputs are only saved too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os
@@ -77,7 +75,7 @@ def read_note(sandbox: str) -> Inputs:
     """Return the inputs of a sandbox, whichever process has fetched them."""
     try:
         return msgspec.msgpack.decode(_note_of(sandbox).read_bytes(), type=Inputs)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return NO_INPUTS
 
 

@@ -13,8 +13,6 @@ sandbox. What a container has written to its image is always scanned, and added.
 Source: Mesos src/slave/containerizer/mesos/isolators/posix/disk.cpp, xfs/disk.cpp.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -3,8 +3,6 @@
 Source: Mesos src/slave/containerizer/mesos/isolators/{posix/disk,xfs/disk}.cpp.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from mesos_actor.isolation.disk.usage import DiskUsage

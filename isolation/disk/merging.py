@@ -4,8 +4,6 @@ stay as they are.
 Tasks have filled all these directories. So each step names one entry of an open directory, and follows no link.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

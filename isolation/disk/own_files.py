@@ -1,7 +1,5 @@
 """Finds the provided homes (homes.py) that hold files of their users' own, which must outlive a drain."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

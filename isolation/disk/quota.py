@@ -6,8 +6,6 @@ system mounted with `prjquota` (ext4: made with `-O project,quota`), root, and L
 Source: include/uapi/linux/{fs,quota,dqblk_xfs}.h, Documentation/filesystems/quota.rst, quotactl_fd(2).
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """Tells a task's results from the other files in its sandbox: its unchanged inputs, its /tmp, and the agent's own."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -6,8 +6,6 @@ while there is space and released gradually when there is none, so that records,
 written.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Mapping

@@ -8,8 +8,6 @@ They also share one syncfs, while the host has so little to write that no neighb
 A task's inputs are not synced unless it changes, moves or declares them (inputs.py).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -6,8 +6,6 @@ Deleted but open files are missed; only project quotas (quota.py) count them.
 So a sandbox with millions of files delays neither the others nor the agent's shutdown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -17,7 +15,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -199,8 +197,6 @@ MAX_WALKS = 16
 LOOKS_A_SLICE = 100
 """Maximum sandbox checks started per slice."""
 
-T = TypeVar("T")
-
 
 class WalkPacer:
     """A rate limiter for scans of large directory trees, which spaces them so that together they cover ENTRIES_PER_S.
@@ -337,7 +333,7 @@ class Schedule(Protocol):
 
     def now_s(self) -> float: ...
     def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle: ...
-    def on_thread(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def on_thread[T](self, work: Callable[[], T], then: Callable[[T], None]) -> None:
         """Call `work` on the thread, then `then` with its result on the loop."""
 
     def close(self) -> None: ...
@@ -356,7 +352,7 @@ class LoopSchedule:
     def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle:
         return self._loop.call_later(delay_s, fn)
 
-    def on_thread(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def on_thread[T](self, work: Callable[[], T], then: Callable[[T], None]) -> None:
         self._threads.run(work, then)
 
     def close(self) -> None:

@@ -4,8 +4,6 @@ A volume is `<disk>/volumes/roles/<role>/<id>.<version>`, where the disk is the 
 Source: Mesos src/slave/paths.cpp `getPersistentVolumePath`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import closing

@@ -5,8 +5,6 @@ Events are reported through `tell`, which may be called from any thread. While t
 the container's relay, and starts a new relay if the container outlives the old one.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import threading

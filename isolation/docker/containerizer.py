@@ -8,8 +8,6 @@ As with `docker stop`, TERM goes only to process 1. Without a handler, that proc
 grace period.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -3,8 +3,6 @@
 An `Engine` is not thread-safe.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json
@@ -15,6 +13,12 @@ import time
 from collections.abc import Callable, Generator
 from typing import IO, Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
+
+lazy import docker
+lazy import docker.errors
+lazy import docker.utils
+lazy import requests
+lazy import urllib3
 
 from mesos_actor.isolation.docker.relay_process import Events
 from mesos_actor.isolation.docker.spec import AGENT_LABEL, EngineState
@@ -106,12 +110,6 @@ class Engine:
     """
 
     def __init__(self, url: str = "") -> None:
-        import docker
-        import docker.errors
-        import docker.utils
-        import requests
-        import urllib3
-
         self._errors = docker.errors
         self._failures: tuple[type[Exception], ...] = (
             docker.errors.DockerException,
@@ -279,7 +277,7 @@ class Engine:
         found = self._call(lambda: self._api.containers(all=True, limit=MAX_LISTED, filters=wanted))
         return [str(entry["Id"]) for entry in found]
 
-    def read_log(self, engine_id: str, stream: str, since_s: float, until_s: float) -> Generator[bytes, None, None]:
+    def read_log(self, engine_id: str, stream: str, since_s: float, until_s: float) -> Generator[bytes]:
         """Yield the entries that the engine's log has of `stdout` or `stderr` between two Unix times."""
         chosen = {"stdout": stream == "stdout", "stderr": stream == "stderr", "since": since_s, "until": until_s}
         pieces = self._call(lambda: self._api.logs(engine_id, stream=True, follow=False, **chosen))

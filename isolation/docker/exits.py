@@ -5,8 +5,6 @@ program that saves its state and exits with 0 would look finished. So an exit co
 engine has not stopped the container. Without such evidence the status is unknown, and the task counts as lost.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.isolation.docker.engine import Engine

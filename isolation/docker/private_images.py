@@ -5,8 +5,6 @@ registry has given one image to one team with one login. Anybody else must pull,
 that the operator has put into the engine are for all. (Kubernetes: KEP-2535, NeverVerifyPreloadedImages)
 """
 
-from __future__ import annotations
-
 import hashlib
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Inspects and kills a Docker container's processes on the host, without asking the engine."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from signal import SIGKILL

@@ -7,8 +7,6 @@ A container can be without a relay: if the container has outlived its engine, or
 output of that time comes from the engine's log, and a warning says so.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os
@@ -136,7 +134,7 @@ class Relay:
             with self._report.open("rb") as report:
                 fcntl.flock(report, lock)
                 return msgspec.json.decode(report.read(), type=RelayReport)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return RelayReport()
 
     def abort(self) -> None:

@@ -7,8 +7,6 @@ stopped the container. At its end the relay writes a report (`RelayReport` in re
 Run as a script, with nothing but the standard library.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

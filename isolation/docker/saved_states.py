@@ -3,8 +3,6 @@
 The engine stays the authority. If the files may lack a started container, the agent waits for the engine instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -61,5 +59,5 @@ def load_states(work_dir: Path) -> list[SavedState] | None:
         paths = (work_dir / RELAYS_DIRECTORY).iterdir()
         names = {path.stem for path in paths if path.suffix in (REPORT_SUFFIX, STATE_SUFFIX)}
         return [msgspec.json.decode(_path_of(work_dir, name).read_bytes(), type=SavedState) for name in names]
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None

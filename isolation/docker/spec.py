@@ -7,8 +7,6 @@ the engine does not limit it.
 Source: Docker Engine API v1.41 (ContainerCreate, ContainerInspect, ContainerUpdate); Mesos src/docker/docker.cpp.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -5,8 +5,6 @@ an image with one more layer, in which all directories are the user's. The layer
 mounts and never starts, so a link in the image cannot lead to the host's files.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import tarfile

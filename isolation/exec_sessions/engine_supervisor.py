@@ -4,8 +4,6 @@ The engine starts the command with the container's confinement. Its API cannot s
 signals the command's process group itself. The packets to and from the agent are those of supervisor.py.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

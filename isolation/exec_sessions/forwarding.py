@@ -2,13 +2,10 @@
 multiplexer's batches.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket
 from collections.abc import Callable, Generator, Iterable
-from typing import TypeVar
 
 from mesos_actor.isolation.exec_sessions.session import Streams
 from mesos_actor.isolation.exec_sessions.target import Targets
@@ -26,7 +23,6 @@ CONNECT_TIMEOUT_S = 30
 """The timeout for connecting to a task's port."""
 POLL_S = 0.01
 """The interval at which an unfinished step in the task's network is polled."""
-T = TypeVar("T")
 
 
 class Forwarding(Streams):
@@ -87,7 +83,7 @@ class Forwarding(Streams):
             undo.pop_all()
         return connection
 
-    async def _finish(self, steps: Generator[bool, None, T]) -> T:
+    async def _finish[T](self, steps: Generator[bool, None, T]) -> T:
         """Run the steps to their end. Calls take turns, so that a burst of connections starts only one helper
         process.
         """
@@ -102,7 +98,7 @@ class Forwarding(Streams):
             finally:
                 steps.close()
 
-    def _on_thread(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def _on_thread[T](self, work: Callable[[], T], then: Callable[[T], None]) -> None:
         """No thread is needed: unlike a pipe, a socket has no lock that the task could hold."""
         if not self._is_closed:
             then(work())

@@ -2,8 +2,6 @@
 any order.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.protocol.errors import InvalidInput

@@ -1,7 +1,5 @@
 """Numbers the pieces of a session's output, and keeps each until the client has confirmed it."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from msgspec.structs import replace

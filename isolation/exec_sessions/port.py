@@ -4,8 +4,6 @@ An attachment is a session on the streams of a container's own command. The outp
 client never blocks the task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib
@@ -45,8 +43,9 @@ from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.system.portable_calls import pidfd_send_signal
+lazy from mesos_actor.isolation.docker.engine import EngineError, open_engine
 
-WrapSession = Callable[[Command], Command]
+type WrapSession = Callable[[Command], Command]
 
 POLL_LEAST_S = 0.002
 """The interval at which an attachment polls the output files right after input or output."""
@@ -220,8 +219,6 @@ def _engine_threads() -> concurrent.futures.Executor:
 
 
 def _signal_in_engine(container: str, request: SendSignal) -> ExecResult:
-    from mesos_actor.isolation.docker.engine import EngineError, open_engine
-
     try:
         with contextlib.closing(open_engine()) as engine:
             engine_id = engine.inspect(container).engine_id

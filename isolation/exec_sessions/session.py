@@ -7,8 +7,6 @@ A task can hold the lock of its pipes and files for any time, and even non-block
 written and closed on a thread of the task's tenant.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl
@@ -24,7 +22,6 @@ import termios
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -61,7 +58,6 @@ MAX_WAITING_CALLS = 2_048
 """The number of calls waiting for a tenant's thread at which the tenant gets no new session. A session that ends adds
 up to four.
 """
-T = TypeVar("T")
 
 
 @functools.lru_cache(maxsize=1)
@@ -143,7 +139,7 @@ class Streams(ABC):
         self._wait_status = wait_status
         self._read()
 
-    def _on_thread(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def _on_thread[T](self, work: Callable[[], T], then: Callable[[T], None]) -> None:
         """Call `work`, which must not raise, and `then` on the loop, unless the session is closed by then."""
         self._threads.run(work, lambda done: None if self._is_closed else then(done), self._queue)
 

@@ -4,8 +4,6 @@ The arguments are the address family and the number of sockets. Standard output 
 descriptors or an error text.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

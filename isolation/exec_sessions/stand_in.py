@@ -4,8 +4,6 @@ that wrapper.
 The session's own command cannot send the signal, because Landlock may keep it apart from the task.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -34,7 +32,7 @@ class StandIn(NamedTuple):
     """Whether the other processes in the Unix session of the task's command get the signal too."""
 
 
-FindStandIn = Callable[[Command], StandIn | None]
+type FindStandIn = Callable[[Command], StandIn | None]
 
 
 def start_stand_in(

@@ -16,8 +16,6 @@ done reading, and the read ends of the output pipes.
 
 # Each session pays for these imports, so pathlib is left out.
 # ruff: noqa: PTH103, PTH116
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Finds and verifies the process of a container's command, and plans a session with the same confinement."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ creates its sockets in batches.
 Methods that may have to wait are generators, which yield False meanwhile.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno
@@ -159,7 +157,7 @@ def _start_lookup(host: str) -> Future[str]:
     def look_up() -> str:
         try:
             found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return ""  # behind NAT, an agent may announce any name
         return str(min(found)[4][0])  # IPv4 sorts first
 

@@ -1,7 +1,5 @@
 """The built-in checks of a host. Each returns its condition, with an empty text if all is well, and may block."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

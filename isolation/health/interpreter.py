@@ -1,7 +1,5 @@
 """Detects that the agent's helper processes no longer start, as when an upgrade of the system has replaced Python."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,11 +4,9 @@ The port does no I/O itself, so the simulator runs it too. Every check runs apar
 checks, and none begins before its last run has ended. So a check that hangs costs one thread, however long it hangs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -20,8 +18,6 @@ from mesos_actor.protocol.messages.containers import ReportCondition
 from mesos_actor.protocol.messages.health import HEALTH_CHECK, UNCHECKED, CheckHost, CountGpus, GpusCounted
 from mesos_actor.protocol.ports import Outlet, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
-
-T = TypeVar("T")
 
 ACCEPTS: Mapping[type[Message], Sender] = {CheckHost: Sender.PORT, CountGpus: Sender.PORT}
 """The messages that this port accepts, and who may send each."""
@@ -49,7 +45,7 @@ class Program(Protocol):
 class Background(Protocol):
     """The interface of a function that runs blocking work off the event loop."""
 
-    def __call__(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def __call__[T](self, work: Callable[[], T], then: Callable[[T], None]) -> None:
         """Call `work` apart from the loop, and `then` with its result on the loop."""
 
 

@@ -1,18 +1,13 @@
 """Runs the operator's health check. (Slurm: HealthCheckProgram)"""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from mesos_actor.runtime.system.operator_programs import KillSwitch, run_operator_program
-
-T = TypeVar("T")
 
 MAX_LINE_CHARS = 240
 """The most characters of the health check's output that are reported."""
@@ -21,7 +16,7 @@ MAX_LINE_CHARS = 240
 _EXEC = ("/bin/sh", "-c", 'exec "$0"')
 
 
-def on_daemon_thread(work: Callable[[], T], then: Callable[[T], None]) -> None:
+def on_daemon_thread[T](work: Callable[[], T], then: Callable[[T], None]) -> None:
     """Call `work` on a new thread, and `then` with its result on the running loop. Unlike a pool's thread, that thread
     does not keep the process from exiting while it hangs."""
     loop = asyncio.get_running_loop()

@@ -14,8 +14,6 @@ happens next depends on the home's state (home_states.py):
 must not make us forget them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading
@@ -42,7 +40,7 @@ MAX_AWAY_S = 3_600.0
 LOOK_AGAIN_S = 1.0
 """The interval between checks of a home for which launches wait."""
 
-Outcome = HomeState | IsolatorError
+type Outcome = HomeState | IsolatorError
 """The outcome of a wait: the home's state, or an error. The state is PRESENT if the launch's home does not matter."""
 
 

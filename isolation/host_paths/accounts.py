@@ -1,7 +1,5 @@
 """Looks up Unix users in a helper process, and caches the last answer for each. Thread-safe."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math

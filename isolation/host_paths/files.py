@@ -2,8 +2,6 @@
 can hang.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

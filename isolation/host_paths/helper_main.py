@@ -5,8 +5,6 @@ Standard input is a socket to the agent. A frame is two lengths, a JSON value an
 method of `Calls` with its arguments. The reply has `result`, or the `errno` and `text` of an OSError.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import grp

@@ -12,8 +12,6 @@ The first rule that applies decides:
     NONE       any other account, such as one of `useradd` without `--create-home`
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import os
@@ -55,7 +53,7 @@ def find_home_state(home: str, user_id: int, seen_on: str, fstab: str = "/etc/fs
             return HomeState.UNMOUNTED if is_mount_point else HomeState.PRESENT
         if not (seen_on or _is_empty(path)):
             return HomeState.NONE
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         pass  # the rules below tell why
     except OSError:
         return HomeState.UNMOUNTED

@@ -2,8 +2,6 @@
 missing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import grp

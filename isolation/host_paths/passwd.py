@@ -1,7 +1,5 @@
 """Finds a Unix user in the host's name service, or among the teams' accounts. Standard library only. Blocks."""
 
-from __future__ import annotations
-
 import pwd
 
 from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX, account_id
@@ -22,5 +20,5 @@ def find_user(user: str) -> pwd.struct_passwd | None:
 def _listed(user: str) -> pwd.struct_passwd | None:
     try:
         return pwd.getpwuid(int(user)) if user.isdigit() else pwd.getpwnam(user)
-    except (KeyError, OverflowError, ValueError):
+    except KeyError, OverflowError, ValueError:
         return None

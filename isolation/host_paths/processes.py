@@ -5,8 +5,6 @@ A thread could not do a helper's work. It cannot be ended while it hangs, and CP
 lookups of groups, which would stop the agent's loop too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json
@@ -21,6 +19,7 @@ from typing import Any
 
 from mesos_actor.isolation.host_paths.rights import Reader
 from mesos_actor.runtime.own_python import own_python, with_packages
+lazy from mesos_actor.isolation.host_paths.helper_main import pack_frame, read_frame
 
 IDLE_S = 2.0
 """How long an unused helper is kept. Starting one takes longer than a short task."""
@@ -67,11 +66,6 @@ class Helper:
 
     def exchange(self, name: str, *arguments: object, limit_s: float = math.inf) -> tuple[Any, bytes]:
         """Like `call`, and also return the bytes that the method has returned."""
-        from mesos_actor.isolation.host_paths.helper_main import (  # most agents never need a helper
-            pack_frame,
-            read_frame,
-        )
-
         if not self.is_usable:
             raise OSError(errno.ECANCELED, "cancelled")
 
@@ -80,7 +74,7 @@ class Helper:
         try:
             self._socket.sendall(pack_frame([name, *arguments]))
             reply, data = read_frame(lambda size_bytes: self._receive(size_bytes, deadline_s))
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             raise OSError(errno.EIO, "the process that looked at it has ended; see the agent's log") from None
         self.is_usable = True
 

@@ -1,7 +1,5 @@
 """The rules that decide which files of the host a launch may read. Standard library only: a helper imports this."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -6,8 +6,6 @@ in a helper with the ids of the task's user. The path that does not answer the p
 all answer is reported only while it waits for a fetch, with the progress.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """Streams that count, limit, hash and decompress image data. The data is verified only at the end of the stream."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """Reads the logins that a server offers in `WWW-Authenticate` (RFC 9110, section 11.6.1)."""
 
-from __future__ import annotations
-
 import re
 from urllib.request import parse_http_list
 

@@ -5,8 +5,6 @@ component is opened relative to its parent and must be a directory. To follow sy
 and open the result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

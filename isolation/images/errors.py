@@ -1,7 +1,5 @@
 """Image errors. Images are untrusted: every part is validated, and an invalid layer is discarded completely."""
 
-from __future__ import annotations
-
 import errno
 
 from mesos_actor.protocol.errors import InvalidInput

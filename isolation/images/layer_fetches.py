@@ -5,8 +5,6 @@ Only pulls from one **origin**, a registry or a path, wait for each other. An or
 not hold up the images of another.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait

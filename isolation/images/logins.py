@@ -4,8 +4,6 @@ password.
 Source: containers-auth.json(5), the format that `docker login` and `podman login` write.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re
@@ -62,7 +60,7 @@ def parse_logins(config_json: str, what: str, secret: str = "") -> dict[str, Log
     """Return the logins in Docker's `config.json`, by HOST or HOST/NAMESPACE. Raises ImageError."""
     try:
         auths = msgspec.json.decode(config_json, type=_DockerConfig).auths
-    except (ValueError, msgspec.MsgspecError, RecursionError):
+    except ValueError, msgspec.MsgspecError, RecursionError:
         raise ImageError(f"{what} is not a config.json as `docker login` writes it") from None
     found = {}
     for name, entry in auths.items():

@@ -13,15 +13,12 @@ image's /bin/sh (Mesos: isolators/docker/runtime.cpp, "shell=1").
 Source: OCI image-spec manifest.md, image-index.md, config.md; Docker's "Image Manifest Version 2, Schema 2".
 """
 
-from __future__ import annotations
-
 import platform
 import posixpath
 import re
 import signal
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -64,8 +61,6 @@ REF_NAME = "org.opencontainers.image.ref.name"
 """The OCI annotation that names an image in a layout."""
 FULL_NAME = "io.containerd.image.name"
 """The annotation in which containerd and Docker store the full image name; `REF_NAME` then holds only the tag."""
-
-T = TypeVar("T")
 
 
 class Platform(msgspec.Struct, frozen=True):
@@ -166,7 +161,7 @@ class _Config(msgspec.Struct, frozen=True):
     os: str = ""
 
 
-def decoded(data: bytes, kind: type[T], what: str) -> T:
+def decoded[T](data: bytes, kind: type[T], what: str) -> T:
     """Decode the JSON `data` as `kind`. Raises ImageError."""
     if len(data) > MAX_JSON_BYTES:
         raise ImageError(f"{what}: more than {MAX_JSON_BYTES} bytes")

@@ -8,8 +8,6 @@ Source: OCI distribution-spec ("Pull"); distribution's docs/spec/auth/token.md f
 challenges.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import ipaddress
@@ -20,7 +18,6 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
@@ -85,8 +82,6 @@ LOOPBACK = ("localhost", "127.0.0.1", "[::1]")
 _NO_TLS = re.compile("WRONG_VERSION_NUMBER|record layer failure").search
 """A pattern for OpenSSL's errors about an answer in plain HTTP."""
 _ACCEPT = ", ".join((*MANIFESTS, *INDEXES))
-
-T = TypeVar("T")
 
 
 class RegistryOptions(msgspec.Struct, frozen=True):
@@ -164,7 +159,7 @@ class RegistrySource:
             self._opener.open(f"https://{self._host}/v2/", {}, follows_redirects=False).close()
             self._use_scheme("https")  # an earlier attempt may have taken an outage for a lack of TLS
             self._plain = False
-        except (urllib3.exceptions.HTTPError, ProxyRefusal):  # many proxies tunnel only to port 443
+        except urllib3.exceptions.HTTPError, ProxyRefusal:  # many proxies tunnel only to port 443
             self._use_scheme("http")
         except UrlError as error:
             raise self.broken(error) from None
@@ -172,7 +167,7 @@ class RegistrySource:
     def _use_scheme(self, scheme: str) -> None:
         self._base = urlsplit(self._base)._replace(scheme=scheme).geturl()
 
-    def _ask(self, question: Callable[[RegistrySource], T]) -> T:
+    def _ask[T](self, question: Callable[[RegistrySource], T]) -> T:
         """Return the mirror's answer or, without one, the registry's."""
         mirror_error: ImageError | SourceAway | None = None
         if self._mirror is not None:
@@ -217,7 +212,7 @@ class RegistrySource:
             return digest
         try:
             return known_digest if self._images_of(known_digest) == self._images_of(digest) else digest
-        except (ImageError, SourceAway):  # the tag's own digest is never wrong
+        except ImageError, SourceAway:  # the tag's own digest is never wrong
             return digest
 
     def _images_of(self, digest: str) -> set[tuple[str, Platform | None]]:

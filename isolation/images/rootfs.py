@@ -7,8 +7,6 @@ A copy resolves references between layers: the contents of an implied directory 
 as in umoci, and hard links are connected to their targets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -3,8 +3,6 @@
 Source: OCI image-spec image-layout.md; Docker's "Image Tarball" (manifest.json of `docker save`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

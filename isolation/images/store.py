@@ -19,8 +19,6 @@ A layer is stored as soon as it is complete, and the image's record with the fir
 failed serve the next pull, and are evicted like any unused image. Only a complete image gets a name.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib
@@ -33,7 +31,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -126,7 +123,6 @@ _MAGIC = b"mactimg\n"
 _VERSION = 1
 _UNPACKING = "unpack.lock"
 _NEEDS = "needs"
-T = TypeVar("T")
 
 
 class StoredImage(msgspec.Struct, frozen=True):
@@ -223,11 +219,11 @@ class ImageStore:
             return None
         return image
 
-    def _read(self, path: Path, kind: type[T]) -> T | None:
+    def _read[T](self, path: Path, kind: type[T]) -> T | None:
         """Read a record. Returns None if it is missing or unreadable; it is then recreated."""
         try:
             return msgspec.json.decode(unseal(_MAGIC, _VERSION, path.read_bytes()), type=kind)
-        except (OSError, Unusable, msgspec.MsgspecError, UnicodeDecodeError):
+        except OSError, Unusable, msgspec.MsgspecError, UnicodeDecodeError:
             return None
 
     def _is_here(self, image_id: str) -> bool:

@@ -6,8 +6,6 @@ corrupt header as the end of the archive. This reader keeps no entries and rejec
 Source: POSIX.1-2017 pax, GNU tar's manual ("Basic Tar Format", "Storing Sparse Files").
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from itertools import islice
@@ -53,7 +51,7 @@ _XATTR = "SCHILY.xattr."
 _SPARSE_KEYS = "GNU.sparse."
 _SPARSE_MAP = "GNU.sparse.map"
 
-Extents = list[tuple[int, int]]
+type Extents = list[tuple[int, int]]
 """The (offset, length) of each data extent in a file, in bytes. The gaps are holes."""
 
 

@@ -12,8 +12,6 @@ root. References to lower layers (a hard link to a file there, or an implied dir
 recorded and resolved when the layers are combined. Device nodes are skipped, because the agent provides /dev.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys
@@ -45,6 +43,7 @@ from mesos_actor.isolation.pipeline.helper_process import (
     run_in_helper,
     zygote_with,
 )
+lazy from mesos_actor.isolation.pipeline.fetch_context import current_context
 
 WHITEOUT = ".wh."
 """The prefix of a name that deletes a file of the lower layers."""
@@ -402,7 +401,7 @@ class LayerRequest(msgspec.Struct, frozen=True, kw_only=True):
     limits: UnpackLimits
 
 
-Unpack = Callable[[ByteSource, LayerRequest], Unpacked]
+type Unpack = Callable[[ByteSource, LayerRequest], Unpacked]
 """An unpack function. Raises ImageError, after which the directory must be discarded."""
 
 
@@ -417,10 +416,6 @@ def unpack_here(blob: ByteSource, request: LayerRequest) -> Unpacked:
 
 def unpack_in_helper(blob: ByteSource, request: LayerRequest) -> Unpacked:
     """Unpack and verify the layer in a helper process. It keeps our privileges, because files have many owners."""
-    from mesos_actor.isolation.pipeline.fetch_context import (
-        current_context,  # the helper does without it
-    )
-
     cancelled = current_context().cancelled
     try:
         reply = run_in_helper(_PROGRAM, request, blob, request.path, cancelled, is_file=False, zygote=_ZYGOTE)

@@ -6,8 +6,6 @@ never sees a part of them. Other tasks may write to the volume meanwhile, so onl
 agent's user can enter those two directories.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import threading
@@ -31,7 +29,7 @@ SEEDED = "user.mesos_actor.seeded"
 _FILES = "files"
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 
-HostIds = Callable[[int, int], tuple[int, int]]
+type HostIds = Callable[[int, int], tuple[int, int]]
 
 
 class VolumeSeeder:

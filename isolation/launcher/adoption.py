@@ -7,8 +7,6 @@ was killed. Standard library only: the launcher imports this.
 Source: PIDFD_GET_INFO in the kernel's include/uapi/linux/pidfd.h.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -8,8 +8,6 @@ Kernel document: Documentation/admin-guide/cgroup-v2.rst, "cgroup.events", "cgro
 """
 
 # ruff: noqa: PTH120
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -11,8 +11,6 @@ A task can hold the pipe's lock for any time, and even a non-blocking write or a
 these calls on a **guarded** pipe.
 """
 
-from __future__ import annotations
-
 import _thread  # see exit_log.py
 import contextlib
 import errno
@@ -68,7 +66,7 @@ class InputPipe:
         if (low := self._writer) > soft - soft // SPARE_SHARE:
             try:
                 self._writer = _copy_above(low, soft, hard)
-            except (OSError, ValueError):  # ValueError: the hard limit is above fs.nr_open
+            except OSError, ValueError:  # ValueError: the hard limit is above fs.nr_open
                 os.close(self.reader)
                 text = f"the launcher may open {hard} files; raise the agent's hard `ulimit -n`"
                 raise OSError(errno.EMFILE, text) from None

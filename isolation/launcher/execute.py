@@ -1,12 +1,8 @@
 """Executes a program as execvp does. It is apart from spawn.py, because each rank of a gang imports it anew."""
 
-from __future__ import annotations
-
-__lazy_modules__ = ["typing"]
-
 import errno
 import os
-from typing import NoReturn
+lazy from typing import NoReturn
 
 
 def execute(file: str, argv: list[str], env: dict[str, str]) -> NoReturn:

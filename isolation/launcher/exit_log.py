@@ -19,8 +19,6 @@ agent has acknowledged need a sync: the others are safe in the agent's recovery 
 because the thread only makes system calls and holds no lock that a child needs.
 """
 
-from __future__ import annotations
-
 import _thread  # `threading` would add to the launcher's memory and to the work of each fork
 import contextlib
 import os

@@ -6,8 +6,6 @@ may hang too. So nobody has to stop such a start: it stops itself, unless somebo
 lease is in shared memory, which a confined child can read without touching a file system.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import struct

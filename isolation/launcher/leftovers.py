@@ -3,8 +3,6 @@
 Such a process may have had output or a result still to write, as it could in a shell. Standard library only.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 Between our processes, -1 means no limit. Python's own number for that depends on its version.
 """
 
-from __future__ import annotations
-
 import math
 import resource
 from collections.abc import Iterable

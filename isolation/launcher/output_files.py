@@ -4,8 +4,6 @@ This runs in the launcher's child just before the exec, so it has the task's use
 and creates nothing that the task could not create. Standard library only.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import time

@@ -1,8 +1,6 @@
 """Writes the notes beside a task's output: our warnings, and where a stream goes directly. Standard library only."""
 
 # ruff: noqa: PTH100, PTH115, PTH116, PTH120
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -8,8 +8,6 @@ The relay is a fork of the launcher beside the container. So it needs no agent, 
 limits, and still empties the pipes after the task was killed. Standard library only: the launcher imports this.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

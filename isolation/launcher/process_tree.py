@@ -9,8 +9,6 @@ stopped") applies to the children of other processes, for which callers rescan a
 """
 
 # ruff: noqa: PTH115, PTH208
-from __future__ import annotations
-
 import contextlib
 import os
 import resource
@@ -85,7 +83,7 @@ def stat_of(pid: int) -> Stat | None:
     """Read /proc/<pid>/stat; None if there is no such process."""
     try:
         return Stat(read(f"/proc/{pid}/stat", 4096))
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None
 
 

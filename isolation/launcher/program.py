@@ -10,8 +10,6 @@ So no path drops a new field: at worst its tasks start more slowly. A launcher t
 program with a field that it does not know (client.py). Standard library only: the launcher imports this.
 """
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Set
 from typing import Any, NamedTuple, NotRequired, TypedDict

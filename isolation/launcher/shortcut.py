@@ -5,8 +5,6 @@ task's own command runs instead, and reports the error in its own words. Standar
 """
 
 # ruff: noqa: PTH102, PTH103, PTH112, PTH120
-from __future__ import annotations
-
 import os
 import signal
 import stat

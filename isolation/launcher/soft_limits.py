@@ -1,7 +1,5 @@
 """Raises this process's soft resource limits (`ulimit`). Standard library only."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Mapping
 

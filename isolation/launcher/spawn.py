@@ -5,8 +5,6 @@ Standard library only: the launcher imports this.
 """
 
 # ruff: noqa: PTH110, PTH116
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -14,13 +12,18 @@ import signal
 import socket
 import stat
 from collections.abc import Callable, Collection
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
+from mesos_actor.isolation.confinement.entry import enter
+from mesos_actor.isolation.host_paths.passwd import find_user
 from mesos_actor.isolation.launcher.cgroup_members import write_file
 from mesos_actor.isolation.launcher.execute import execute, is_for_the_shell
 from mesos_actor.isolation.launcher.lease import LEASE
 from mesos_actor.isolation.launcher.limits import amount, get_limit, set_limit
+from mesos_actor.isolation.launcher.output_files import redirect
+from mesos_actor.isolation.launcher.output_note import add_warning
 from mesos_actor.isolation.launcher.program import Program, Shortcut, limit_number
+from mesos_actor.isolation.launcher.shortcut import prepare
 from mesos_actor.isolation.spawn_errors import SpawnError, error_text, step
 
 RESET_SIGNALS = [
@@ -44,8 +47,7 @@ OOM_SCORE_FILE = "/proc/self/oom_score_adj"
 DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 """The search path for programs when the container has no PATH."""
 
-_Redirect = Callable[[int, int], object]
-_Result = TypeVar("_Result")
+type _Redirect = Callable[[int, int], object]
 
 
 def resolve(name: str, path: str) -> str:
@@ -85,17 +87,6 @@ def spawn(program: Program, stdin: int = -1, to_relay: int = -1) -> tuple[int, i
         raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
 
-    if program.confine:
-        _confinement()  # import before the fork, or every child would import it again
-    if program.output_files:
-        from mesos_actor.isolation.launcher import output_files  # noqa: F401 - for the child, which cannot import once it is confined
-    if program.shortcut:
-        from mesos_actor.isolation.launcher import shortcut  # noqa: F401 - likewise
-    if program.wrapper:
-        from mesos_actor.isolation.launcher import output_note  # noqa: F401 - likewise
-    if program.user:
-        from mesos_actor.isolation.host_paths import passwd  # noqa: F401 - once, and not in every child
-
     # The child reports errors through a close-on-exec pipe.
     pipe: list[int] = []
     try:
@@ -112,7 +103,7 @@ def spawn(program: Program, stdin: int = -1, to_relay: int = -1) -> tuple[int, i
     return pid, reader
 
 
-def start_like_execvp(begin: Callable[[str, list[str]], _Result], file: str, argv: list[str]) -> _Result:
+def start_like_execvp[Result](begin: Callable[[str, list[str]], Result], file: str, argv: list[str]) -> Result:
     """Call `begin(file, argv)`, and again with /bin/sh if that is a script without a shebang. Raises OSError."""
     try:
         return begin(file, argv)
@@ -187,8 +178,6 @@ def identity_of(program: Program) -> tuple[int, int, str] | None:
 
 def _user(user: str) -> tuple[int, int, str]:
     """Numeric user and group, and the name, of a user given by name or number. Raises SpawnError."""
-    from mesos_actor.isolation.host_paths.passwd import find_user  # most launchers never need it
-
     entry = find_user(user)
     if entry is None:
         raise SpawnError("spawn", f"user: there is no user {user!r} on this host")
@@ -209,15 +198,6 @@ def close_descriptors(*kept: int) -> None:
         if descriptor > 2 and descriptor not in kept:
             with contextlib.suppress(OSError):  # the listing's own descriptor is closed already
                 os.close(descriptor)
-
-
-def _confinement() -> Callable[..., _Redirect]:
-    """Import the confinement function lazily, because most launchers never need it."""
-    try:
-        from mesos_actor.isolation.confinement.entry import enter
-    except ImportError as error:
-        raise SpawnError("spawn", f"confine: this launcher cannot confine a command: {error}") from None
-    return enter
 
 
 def _give_streams_to_user(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> dict[str, Any]:
@@ -337,8 +317,6 @@ def _execute_shortcut(shortcut: Shortcut | None, lease: int) -> None:
     reports it.
     """
     if shortcut is not None:
-        from mesos_actor.isolation.launcher.shortcut import prepare
-
         with contextlib.suppress(OSError, ValueError), prepare(shortcut, lease) as env:
             os.execve(shortcut.argv[0], shortcut.argv, env)
 
@@ -386,8 +364,6 @@ def _execute_wrapper(program: Program, file: str) -> None:
 
 
 def _warn(program: Program, text: str) -> None:
-    from mesos_actor.isolation.launcher.output_note import add_warning
-
     try:
         add_warning(program.cwd, text)
     except OSError:  # better among the task's errors than lost
@@ -427,15 +403,13 @@ def _become(program: Program, path: str, stdin: int, to_relay: int, writer: int)
         if identity is not None and not program.confine:
             os.setresuid(identity[0], identity[0], identity[0])
         sandbox = program.env.get("MESOS_SANDBOX", "")
-        redirect_stream = _confinement()(confine, finish_entering, sandbox=sandbox) if confine else os.dup2
+        redirect_stream = enter(confine, finish_entering, sandbox=sandbox) if confine else os.dup2
         redirect_stream = redirect_relay or redirect_stream
         if program.chdir:
             change_directory(program.chdir)
         _check_links(program)
         file = resolve(program.argv[0], path)
         if program.output_files:
-            from mesos_actor.isolation.launcher.output_files import redirect
-
             redirect(program.output_files, program.env, redirect_stream, program.lease)
         os.umask(program.umask)
         bind_to_processors(program.processors)

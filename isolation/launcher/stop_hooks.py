@@ -4,8 +4,6 @@ The hook has the container's user, confinement, sandbox and cgroup, and counts a
 the exit log, so an adopted container has none. Times are monotonic. Standard library only: the launcher imports this.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from typing import NamedTuple

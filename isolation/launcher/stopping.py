@@ -4,8 +4,6 @@ A server ends its workers itself, so only its main process is signalled. A shell
 that it runs are signalled with it, unless it runs a script that handles the signal.
 """
 
-from __future__ import annotations
-
 import os
 
 from mesos_actor.isolation.launcher import process_tree as tree
@@ -87,5 +85,5 @@ def _is_in_masks(pid: int, number: int, *keys: bytes) -> bool:
     try:
         status = tree.read(f"/proc/{pid}/status")
         return any(int(status.partition(b"\n%b:" % key)[2].split()[0], 16) >> number - 1 & 1 for key in keys)
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return False  # it has just exited

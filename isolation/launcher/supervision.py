@@ -24,8 +24,6 @@ A child that waits for a file system may not even die: behind another process's 
 uninterruptibly. Once it has been sent KILL it can never execute its command, so its container ends without it.
 """
 
-from __future__ import annotations
-
 import errno
 import heapq
 import os
@@ -48,6 +46,7 @@ from mesos_actor.isolation.launcher.container import (
     signal_one,
 )
 from mesos_actor.isolation.launcher.exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
+from mesos_actor.isolation.launcher.output_note import add_warning
 from mesos_actor.isolation.launcher.output_relay import OutputRelays, await_adopted
 from mesos_actor.isolation.launcher.program import Program
 from mesos_actor.isolation.launcher.spawn import read_report, spawn
@@ -458,10 +457,8 @@ class Watcher:
 
     def _warn(self, container: Container, text: str) -> None:
         try:
-            from mesos_actor.isolation.launcher.output_note import add_warning  # most launchers never need it
-
             add_warning(container.cwd, text)
-        except (OSError, ImportError) as error:
+        except OSError as error:
             self._say(f"{container.id}: {text} (the task's readers cannot be told: {error})")
 
     def _find_strays(self) -> None:

@@ -4,8 +4,6 @@ Netlink is not used directly: importing pyroute2 takes 130 ms and 24 MiB, more t
 lacks nftables maps, dnat and fib. Calls block; use them only from a thread.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os
@@ -78,7 +76,7 @@ _CONNECTION = re.compile(
     r"(\w+) .*?( TIME_WAIT| CLOSE)? src=(\S+) dst=(\S+) (?:sport=\d+ dport=(\d+))?.*?src=(\S+)"
 ).match
 
-Run = Callable[[Sequence[str], str], Ran]
+type Run = Callable[[Sequence[str], str], Ran]
 
 
 def _environment() -> dict[str, str]:
@@ -287,7 +285,7 @@ class NetworkHost:
         try:
             routes = json.loads(said or "[]")
             return [(str(route.get("dst", "")), str(route.get("dev", ""))) for route in routes]
-        except (ValueError, AttributeError, TypeError):
+        except ValueError, AttributeError, TypeError:
             raise NetworkError("`ip -json route` says nothing that is JSON: install iproute2 4.13 or newer") from None
 
     def _batch(self, lines: Sequence[str], namespace: str, what: str) -> None:

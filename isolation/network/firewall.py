@@ -7,8 +7,6 @@ rule's condition is dropped, and no rule on the way names the agent's links or i
 Formats: libnftables-json(5), iptables-save(8).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Finds the address of this host at which the cluster reaches its containers' private ports."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Sequence
@@ -25,7 +23,7 @@ def find_cluster_address(hosts: Sequence[str]) -> str:
         with socket.socket(type=socket.SOCK_DGRAM) as probe:
             try:
                 probe.connect((host, 1))  # sends nothing
-            except (OSError, TypeError, UnicodeError):
+            except OSError, TypeError, UnicodeError:
                 continue
             peer = str(probe.getpeername()[0])
             source = str(probe.getsockname()[0])

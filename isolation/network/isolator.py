@@ -15,8 +15,6 @@ would fill the table, lead to the address's next container, or lead a client to 
 `ConnectionSweeper` removes such entries, as kube-proxy does (pkg/proxy/conntrack/cleanup.go).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 import re

@@ -4,8 +4,6 @@ A team's task is kept from them by `MetadataIsolator` and, because it can write 
 its bridge network. No download or pull asks them.
 """
 
-from __future__ import annotations
-
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 METADATA_IPV4 = (

@@ -5,8 +5,6 @@ a client of the cloud goes on at once to its next source of credentials. Loading
 bpf_sock_addr in include/uapi/linux/bpf.h.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Callable, Iterable

@@ -16,8 +16,6 @@ removed.
 Mesos: src/slave/containerizer/mesos/isolators/network/cni, with CNI's bridge and ptp plugins.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Iterable, Sequence
 

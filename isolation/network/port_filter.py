@@ -4,8 +4,6 @@ On every bind(2), the kernel runs the cgroup's CGROUP_SOCK_ADDR program; a resul
 needs root. Kernel: struct bpf_sock_addr in include/uapi/linux/bpf.h.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from mesos_actor.isolation.cgroups.cgroup import CgroupError

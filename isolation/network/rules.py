@@ -5,8 +5,6 @@ bridge, ptp, portmap and firewall plugins (containernetworking/plugins, portmap/
 chain for each container.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator
 
@@ -23,7 +21,7 @@ _ONLY_OPENING = "\n    ct direction reply return\n    tcp flags & (syn | ack) !=
 """The start of a chain that is only for a client's datagrams and a connection's first packet."""
 _UNMARKED = re.compile(b"\0+")
 
-_OwnedPorts = tuple[Endpoint, list[PortMapping], list[ranges.Range]]
+type _OwnedPorts = tuple[Endpoint, list[PortMapping], list[ranges.Range]]
 
 
 def no_rules(plan: NetworkPlan) -> str:

@@ -5,8 +5,6 @@ Rotation spares what the reader lacks, so the live file fills. At its capacity t
 task blocks (launcher/output_relay.py). Where rotation cannot make space, the task is released from that bound.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 

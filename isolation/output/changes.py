@@ -4,8 +4,6 @@ A watch ends with its first event, so a file that nobody waits for costs nothing
 without an event ends when no read can be held for it any more.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import stat

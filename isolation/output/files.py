@@ -15,8 +15,6 @@ The task owns the sandbox and may replace any of these files, so symlinks are ne
 a single link are touched.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -213,7 +211,7 @@ class OutputFiles:
         try:
             with self._opened(self._record, _READ) as descriptor:
                 layout = msgspec.json.decode(os.read(descriptor, MAX_LAYOUT_BYTES), type=Layout)
-        except (FileNotFoundError, msgspec.DecodeError, RecursionError):
+        except FileNotFoundError, msgspec.DecodeError, RecursionError:
             return Layout()
         sizes = (layout.front, layout.cutting, *(piece.size_bytes for piece in layout.pieces))
         if max(len(layout.pieces), len(layout.dropped)) > MAX_FILES:

@@ -1,7 +1,5 @@
 """Measures how many bytes a task has written to its standard output and error."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -9,8 +9,6 @@ No checks run while the agent is down, although containers keep running; they re
 checks, output is limited only by the disk. So is a stream that the task declares as a result, which is never rotated.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import heapq
@@ -281,7 +279,7 @@ def _pause_s(free_bytes: int, pace: float) -> float:
     return min(LOOK_MOST_S, max(LOOK_LEAST_S, free_bytes / (2 * pace))) if pace > 0 else LOOK_MOST_S
 
 
-_Look = tuple[ContainerId, _Watched, tuple[int, ...]]
+type _Look = tuple[ContainerId, _Watched, tuple[int, ...]]
 
 
 def _looked_at(work_dir: Path, due: list[tuple[ContainerId, _Watched]]) -> tuple[float, list[_Look]]:

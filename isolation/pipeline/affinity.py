@@ -3,8 +3,6 @@
 Nothing is stored: after a restart of the agent, the kernel still knows the affinity of each container.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 from collections import Counter

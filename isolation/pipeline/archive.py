@@ -4,8 +4,6 @@ Archives are untrusted: nothing is written through a symlink, outside the sandbo
 created last. They may lead anywhere, like those that the task makes itself. Devices and pipes are rejected.
 """
 
-from __future__ import annotations
-
 import lzma
 import os
 import stat

@@ -5,8 +5,6 @@ here, with a clear reason. The launcher inherits the limits of the agent that st
 Kernel document: getrlimit(2). Mesos: src/slave/containerizer/mesos/isolators/posix/rlimits.cpp.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import posixpath
@@ -17,12 +15,12 @@ from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
+lazy import psutil
 
 from mesos_actor.isolation.host_paths.accounts import AccountError, Owner, last_account, own_name
 from mesos_actor.isolation.host_paths.home_states import FIRST_PERSON_ID
 from mesos_actor.isolation.host_paths.rights import Reader
 from mesos_actor.isolation.launcher.program import UMASK
-from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH
 from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, as_at_home
 from mesos_actor.protocol import environment, passed_variables
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
@@ -32,6 +30,7 @@ from mesos_actor.protocol.passed_variables import SHELL, Shell
 from mesos_actor.protocol.validation.rlimits import rlimits_error
 from mesos_actor.runtime.own_python import LIBRARY_PATH, add_library_path
 from mesos_actor.runtime.user_text import decode_text
+lazy from mesos_actor.isolation.launcher.spawn import DEFAULT_PATH
 
 INHERITED = ("PATH", "HOME")
 """The environment variables that a task without an image inherits from the agent, besides its library path. Others may
@@ -193,8 +192,6 @@ def _gloo_interface(ip: str) -> dict[str, str]:
     """Return the variable that names the network interface for PyTorch's gloo. Left to itself, gloo gives its peers the
     address of the host's name, which on Debian is 127.0.1.1.
     """
-    import psutil
-
     names = (
         name for name, addresses in psutil.net_if_addrs().items() if any(entry.address == ip for entry in addresses)
     )
@@ -266,7 +263,7 @@ def as_host_user(launch: LaunchContainer) -> LaunchContainer:
 CAP_SYS_RESOURCE = 24
 """The number of the capability that allows raising hard limits (linux/capability.h)."""
 
-Own = Callable[[int], tuple[int, int]]
+type Own = Callable[[int], tuple[int, int]]
 
 
 @functools.cache
@@ -276,7 +273,7 @@ def may_raise(status: str = "/proc/self/status") -> bool:
         for line in Path(status).read_text().splitlines():
             if line.startswith("CapEff:"):
                 return bool(int(line.split()[1], 16) >> CAP_SYS_RESOURCE & 1)
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return False  # assume that the capability is missing
     return False
 

@@ -1,7 +1,5 @@
 """The pipeline's table of containers, kept equal to the launcher's through its events, listings and recoveries."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

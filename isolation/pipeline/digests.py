@@ -2,8 +2,6 @@
 that, which no pull occupies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mesos_actor.isolation.images.errors import ImageDenied

@@ -3,8 +3,6 @@
 A process, unlike a thread, can be ended while a server or a name lookup hangs, and keeps TLS out of the agent's memory.
 """
 
-from __future__ import annotations
-
 import http.client
 import ipaddress
 import os

@@ -4,12 +4,10 @@ The agent may crash between receiving an exit and persisting it, so only ForgetC
 Failed launches are also remembered, so that a repeated launch or a kill gets the same reply.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import asdict, replace
 
@@ -106,7 +104,6 @@ def with_cause(exited: ContainerExited, ending: Ending, limited: Limitation | No
     )
 
 
-H = TypeVar("H")
 EXIT_REPEAT_US = 10_000_000
 """Interval for resending unacknowledged exits."""
 
@@ -131,7 +128,7 @@ class ExitReporter:
         self._repeat_is_set = False
         self._held_back = self._closed = False
 
-    def handler_of(
+    def handler_of[H](
         self, sender: Address, principal: Principal, message: Message, handlers: Mapping[type[Message], H]
     ) -> H | None:
         """Return the handler for an agent's request, and send future reports to that agent. Logs and returns None for

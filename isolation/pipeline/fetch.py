@@ -8,8 +8,6 @@ A download goes to a file without a name, and the cache keeps that file open. So
 and nothing is left after the agent's exit. Mesos too starts with an empty cache.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import io
@@ -24,6 +22,7 @@ from pathlib import Path
 from typing import IO, NamedTuple
 from urllib.parse import unquote, urlsplit
 from weakref import WeakValueDictionary
+lazy import tempfile
 
 from msgspec.structs import replace
 
@@ -81,9 +80,9 @@ _CHUNK_BYTES = 1 << 20
 _PROGRAM = "from mesos_actor.isolation.pipeline.download_process import main; main()"
 _ZYGOTE = zygote_with("mesos_actor.isolation.pipeline.download_process")
 
-Opened = BufferedReader | BufferedRandom
-Key = tuple[str, str, str]
-User = tuple[int, int, list[int]] | None
+type Opened = BufferedReader | BufferedRandom
+type Key = tuple[str, str, str]
+type User = tuple[int, int, list[int]] | None
 """User id, group id and groups; None for the agent's own."""
 
 
@@ -211,8 +210,6 @@ class Downloads:
     def _download(
         self, uri: Uri, sandbox: Path, max_bytes: int, cancelled: threading.Event, access: Mapping[str, object]
     ) -> Opened:
-        import tempfile  # most agents never download
-
         context = current_context()
         request = {
             "url": uri.path,
@@ -497,8 +494,6 @@ def _store(
 
 def _unpack_host_file(source: HostFile, request: ArchiveRequest, sandbox: str, cancelled: threading.Event) -> Unpacked:
     """A tar archive is piped to its unpacker. A zip is read from its end, so it is first copied, like a download."""
-    import tempfile  # most agents never unpack
-
     source.seek(0)
     is_a_zip = is_zip(request.name, source.read(4))
     source.seek(0)

@@ -3,14 +3,11 @@
 The context travels in a context variable, so the isolators and sources on the way need not know of it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time
 from collections.abc import Callable, Generator
 from contextvars import ContextVar
-from typing import TypeVar
 
 from mesos_actor.isolation.pipeline.helper_process import FetchError, SourceAway
 from mesos_actor.protocol.backoff import Backoff
@@ -25,8 +22,6 @@ MAX_RETRY_AFTER_S = 60.0
 """The longest pause that a server can ask for."""
 STALL_TIMEOUT_S = ContainerSettings().fetcher_stall_timeout_ms / 1_000
 """The default time without progress after which a fetch is given up."""
-
-T = TypeVar("T")
 
 
 class FetchContext:
@@ -106,7 +101,7 @@ class FetchContext:
         if self.cancelled.is_set():
             raise FetchError("cancelled")
 
-    def retry(self, attempt: Callable[[], T]) -> T:
+    def retry[T](self, attempt: Callable[[], T]) -> T:
         """Within `fetching`, call `attempt` until it no longer raises SourceAway, and return its result. Raises
         FetchError when the fetch is cancelled or given up."""
         assert self.progress is not None

@@ -3,8 +3,6 @@
 Archives are unpacked in a helper process that has only the permissions of the task's user.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import threading

@@ -4,8 +4,6 @@ A new interpreter costs several times as much as unpacking a usual workdir, and 
 Each helper is still a new process, and the zygote never sees a request or its data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -5,10 +5,6 @@ low priority (nice) with memory and time limits, drops privileges as requested, 
 killed when the agent exits.
 """
 
-from __future__ import annotations
-
-__lazy_modules__ = ["mesos_actor.isolation.pipeline.forked_helper"]  # the simulator also runs on other systems
-
 import contextlib
 import fcntl
 import json
@@ -21,14 +17,22 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import IO, Any, cast
 
 import msgspec
 
 from mesos_actor.isolation.images.errors import FULL_ERRNOS
 from mesos_actor.isolation.images.tar import ByteSource
-from mesos_actor.isolation.pipeline.forked_helper import ForkedHelper, Zygote
 from mesos_actor.protocol.space import fit_error
+lazy from mesos_actor.isolation.pipeline.forked_helper import (  # the simulator also runs on other systems
+    ForkedHelper,
+    Zygote,
+)
+lazy from mesos_actor.runtime.system.syscalls import (  # clients import this module, also without Linux
+    PR_SET_PDEATHSIG,
+    prctl,
+)
 
 MAX_SECONDS = 1_800
 """The CPU time limit of a helper process. Also the wall-clock limit, apart from the time in which a stream is still
@@ -205,12 +209,8 @@ def answer(
     """Confine this process, call `work` with standard input, and reply with its result. `user` is the (uid, gid,
     groups) to switch to. Import all needed modules first, because that user may be unable to read them."""
     "".encode("cp437")  # preload the codec for zip file names
+    die_with_parent = partial(prctl, PR_SET_PDEATHSIG, signal.SIGKILL)  # resolves its import too
     os.nice(niceness)
-    from mesos_actor.runtime.system.syscalls import (  # clients import this module, also without Linux
-        PR_SET_PDEATHSIG,
-        prctl,
-    )
-
     for kind, most in (
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_DATA, max_memory_bytes),
@@ -223,7 +223,7 @@ def answer(
         os.setgroups(user[2])
         os.setresgid(user[1], user[1], user[1])
         os.setresuid(user[0], user[0], user[0])
-    prctl(PR_SET_PDEATHSIG, signal.SIGKILL)  # last, because changing the user clears it
+    die_with_parent()  # last, because changing the user clears it
     agent = select.poll()
     agent.register(1, 0)
     if agent.poll(0):

@@ -1,7 +1,5 @@
 """Reports to `status` that this host copies an image for each task instead of mounting it, and why."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import FrameworkId, local
 from mesos_actor.protocol.messages.containers import ReportCondition
 from mesos_actor.protocol.ports import Outlet, TimerHandle

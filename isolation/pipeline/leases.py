@@ -5,8 +5,6 @@ then, and a second start could overwrite the output on a shared file system. So 
 it can. The launcher and its children ask launcher/lease.py.
 """
 
-from __future__ import annotations
-
 from mesos_actor.protocol.errors import LEASE_LOST
 from mesos_actor.protocol.messages.containers import LaunchContainer, Lease
 

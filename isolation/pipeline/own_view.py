@@ -3,8 +3,6 @@
 Both are volumes (confinement/entry.py).
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

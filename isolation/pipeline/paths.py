@@ -1,7 +1,5 @@
 """Sandbox paths, which are always `<work_dir>/sandboxes/<framework id>/<container id>/`."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

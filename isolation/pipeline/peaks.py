@@ -7,8 +7,6 @@ The kernel keeps no such peak, and samples miss a short spike. So the peak is th
 3. The kernel's peak of the cgroup, less all the cache that the cgroup may have had at that time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from pathlib import Path
 

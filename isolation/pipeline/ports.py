@@ -2,8 +2,6 @@
 task's probes.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Iterable

@@ -6,8 +6,6 @@ more than a few small files that it carries, or has a slow isolator, uses a thre
 If the launch was cancelled meanwhile, the caller must clean up.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

@@ -4,8 +4,6 @@ Launches share a pull if they would ask the same source with the same rights. Al
 of different images share their common layers in the store (images/layer_fetches.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
@@ -28,7 +26,7 @@ LINGER_US = 10_000_000
 REQUEST_TIMEOUT_US = 60_000_000
 """The time without a repeat of its request after which the leader no longer counts as waiting for a pull."""
 
-Then = Callable[[IsolatorError | None], None]
+type Then = Callable[[IsolatorError | None], None]
 
 
 class _Key(NamedTuple):

@@ -8,8 +8,6 @@ obsolete if it predates the current boot, and damaged otherwise.
 get the same. Most containers have none, and no file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib
@@ -17,7 +15,7 @@ import os
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -106,9 +104,6 @@ class ExecContexts:
         return f"{self._directory}/{directory_name('container_id', container_id)}"
 
 
-K = TypeVar("K", int, str)
-R = TypeVar("R", bound=msgspec.Struct)
-
 MAX_RECORD_BYTES = 1 << 20
 """The largest record of a container; larger ones are rejected."""
 _DIGEST_CHARACTERS = 32
@@ -122,7 +117,7 @@ def _host_started_s() -> float:
     return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-class Inventory(Generic[K]):
+class Inventory[K: (int, str)]:
     """Tracks the exclusive owners of a host's `units`, such as processors or GPUs. Pure: its user persists them as
     `Assigned`, and `recover` restores them."""
 
@@ -166,7 +161,7 @@ class Assigned(msgspec.Struct, frozen=True):
     names: tuple[str, ...]
 
 
-class ContainerRecords(Generic[R]):
+class ContainerRecords[R: msgspec.Struct]:
     """A store of one record of the type `kind` for each container, as files in `directory`, which `start` creates. Each
     record contains its container's id. `beside` lists the suffixes, including the dot, of companion files.
     """
@@ -207,7 +202,7 @@ class ContainerRecords(Generic[R]):
         """The container's record; None if it has no readable one."""
         try:
             return self._decoded(Path(self._path(container_id)).read_bytes())
-        except (OSError, Unusable, msgspec.DecodeError):
+        except OSError, Unusable, msgspec.DecodeError:
             return None
 
     def _decoded(self, data: bytes) -> R:

@@ -4,8 +4,6 @@ The task's PATH begins with the submitter's own directories, such as that of a v
 see one, the search would go on to the host's program of the same name. So **stubs** come next, which fail and say why.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Makes a typed command's task like its submitter's shell: the locale, the time zone, the limits and PATH."""
 
-from __future__ import annotations
-
 import ctypes
 import re
 from collections.abc import Iterable, Mapping

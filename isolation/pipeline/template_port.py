@@ -1,7 +1,5 @@
 """The port `templates`: renders a task's file templates in a helper process, and replaces the task's files."""
 
-from __future__ import annotations
-
 import io
 import os
 import threading

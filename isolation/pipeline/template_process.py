@@ -1,7 +1,5 @@
 """Renders templates with Jinja's sandbox. An agent does that only in a helper process, which `main` confines."""
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

@@ -1,7 +1,5 @@
 """Answers requests for the usage of containers, and measures the process trees of those that have no cgroup."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict
@@ -38,7 +36,7 @@ MAX_DOUBLE_BYTES = 4 << 20
 PAUSE_FACTOR = 50
 """The pause after a check of shared pages, as a multiple of the check's CPU time."""
 
-Measure = Callable[[Mapping[ContainerId, int], int], list[Sample]]
+type Measure = Callable[[Mapping[ContainerId, int], int], list[Sample]]
 """A function that measures containers, given the main process of each and the time. Blocks. Raises OSError."""
 
 

@@ -4,8 +4,6 @@ A group's volumes are in the sandbox of its first task, so they count towards th
 with its sandbox.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -11,8 +11,6 @@
 This is the last step of a preparation, so that no other step writes through WORK, which the task's user can replace.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

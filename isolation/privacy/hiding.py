@@ -4,8 +4,6 @@ Kernel documents: Documentation/filesystems/mount_api.rst and Documentation/user
 """
 
 # ruff: noqa: PTH103
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -5,8 +5,6 @@ task has passed to another would then lead to what was hidden. Mounts are locked
 another user namespace (mount_namespaces(7), "Restrictions"). Standard library only.
 """
 
-from __future__ import annotations
-
 import array  # noqa: F401 - `socket` would import it late, when its file may be hidden
 import errno
 import os

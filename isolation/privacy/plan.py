@@ -4,8 +4,6 @@ A team's task without an image also gets a /tmp, /var/tmp and /proc that show no
 confinement/entry.py, and `kept` the task's own directories.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import sys

@@ -1,7 +1,5 @@
 """Tests in a new process which means of hiding tasks from each other this host allows the agent."""
 
-from __future__ import annotations
-
 import functools
 import os
 import subprocess
@@ -9,7 +7,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from mesos_actor.isolation.spawn_errors import SpawnError
 from mesos_actor.runtime.own_python import own_python, with_packages
+lazy from mesos_actor.isolation.confinement import entry, user_namespace
 
 TIMEOUT_S = 10.0
 """The timeout of a trial process."""
@@ -32,16 +32,13 @@ def _run_trial(function: str, *arguments: str) -> str:
     command, env = own_python("-c", with_packages(f"from {__name__} import {function}; {function}()"), *arguments)
     try:
         ended = subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     return ended.stdout.strip()
 
 
 def try_mirroring() -> None:
     """Create a user namespace as for a team's task, and print what fails."""
-    from mesos_actor.isolation.confinement import user_namespace
-    from mesos_actor.isolation.spawn_errors import SpawnError
-
     try:
         user_namespace.create(user_namespace.mirror_mapping(0))
     except SpawnError as error:
@@ -50,9 +47,6 @@ def try_mirroring() -> None:
 
 def try_hiding() -> None:
     """Take the steps of a private launch (plan.py) for the directory in `sys.argv[1]`, and print what fails."""
-    from mesos_actor.isolation.confinement import entry
-    from mesos_actor.isolation.spawn_errors import SpawnError
-
     found = Path(sys.argv[1]).stat()
     user_id = os.geteuid()
     group_id = os.getegid()

@@ -9,8 +9,6 @@ directory and a mount.
 """
 
 # ruff: noqa: PTH108, PTH115
-from __future__ import annotations
-
 import contextlib
 import os
 import stat
@@ -132,7 +130,7 @@ class SecretFiles:
         path = f"{directory}/{directory_name('container_id', container_id)}"
         try:
             os.unlink(path)
-        except (IsADirectoryError, FileNotFoundError):
+        except IsADirectoryError, FileNotFoundError:
             remove_all(Path(path))
 
     def containers(self) -> list[ContainerId]:

@@ -8,8 +8,6 @@ its stamp gets a new one, and only stays longer.
 A scan remembers the oldest. Sandboxes that are stamped later cannot be due before those.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import math
@@ -61,7 +59,7 @@ def _folders(path: str | Path) -> Iterator[os.DirEntry[str]]:
 def _read_stamps(file: Path) -> dict[str, Stamp]:
     try:
         return msgspec.json.decode(file.read_bytes(), type=dict[str, Stamp])
-    except (OSError, ValueError, msgspec.DecodeError):  # none yet, or cut short by a crash
+    except OSError, ValueError, msgspec.DecodeError:  # none yet, or cut short by a crash
         return {}
 
 

@@ -3,8 +3,6 @@
 Deletions by age are throttled, because thousands at once halve the launch rate on ext4.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading
@@ -49,7 +47,7 @@ HEADROOM_PAUSE_S = 3_600
 EVERYTHING_BYTES = 1 << 62
 """A size that is larger than any disk, and so stands for everything."""
 
-ShrinkCache = Callable[[int], bool]
+type ShrinkCache = Callable[[int], bool]
 """Deletes unused entries of a cache until so many bytes are freed. Returns whether any went. Raises OSError."""
 
 
@@ -119,7 +117,7 @@ class Collector:
         self.hurry.clear()
         try:
             paths = list((sandboxes_of(self._work_dir) / directory_name("id", request.framework_id)).iterdir())
-        except (InvalidInput, FileNotFoundError):
+        except InvalidInput, FileNotFoundError:
             paths = []
         except OSError as error:
             self.errors.append(f"{error.filename}: {error.strerror}")

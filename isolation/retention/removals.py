@@ -1,7 +1,5 @@
 """Remembers when and why sandboxes were removed, so that their owners can be told."""
 
-from __future__ import annotations
-
 import enum
 
 from mesos_actor.isolation.retention.tombstones import TombstoneFiles

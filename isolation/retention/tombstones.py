@@ -3,8 +3,6 @@
 Records are appended to BUCKETS files, so a look-up reads little. They outlive a power cut only after `sync`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

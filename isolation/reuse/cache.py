@@ -2,8 +2,6 @@
 are monotonic.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select
@@ -12,11 +10,14 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
+from mesos_actor.isolation.inside import remove_all
 from mesos_actor.isolation.launcher.container import Container
 from mesos_actor.isolation.launcher.process_tree import boot_ticks
 from mesos_actor.isolation.launcher.program import Program
+from mesos_actor.isolation.reuse import forking, keeper, runner
 from mesos_actor.isolation.reuse.terms import (
     EXITED,
     MAX_REQUEST_BYTES,
@@ -103,10 +104,6 @@ class ContainerCache:
         if not os.access(directory, os.F_OK):
             return
 
-        from pathlib import Path
-
-        from mesos_actor.isolation.inside import remove_all
-
         try:
             remove_all(Path(directory))
         except OSError as error:
@@ -126,7 +123,7 @@ class ContainerCache:
             if slot is None:
                 return False
             slot.link.send(request)
-        except (OSError, ImportError) as error:
+        except OSError as error:
             self._say(f"{container.id} gets a new container: {error!r}")
             return False
 
@@ -145,8 +142,6 @@ class ContainerCache:
         if credit < PRICE or len(self._slots) >= program.max_reused:
             return None
         self._credits[key] = credit - PRICE
-
-        from mesos_actor.isolation.reuse import forking, keeper, runner  # most launchers never need them
 
         link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         link.settimeout(0)

@@ -1,7 +1,5 @@
 """The code for forking the launcher that the two processes of a reused container, runner and keeper, share."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

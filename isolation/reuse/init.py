@@ -5,8 +5,6 @@ of each task in turn. The task cannot outlive the runner here, so the runner out
 It stays in the task's cgroup meanwhile, and copies the output.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

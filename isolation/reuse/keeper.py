@@ -4,8 +4,6 @@ It takes requests only from the launcher: what the runner sends is never interpr
 """
 
 # ruff: noqa: PTH120
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -6,8 +6,6 @@ launcher has too. If the runner dies, the launcher gives that socket to a relay.
 closing a file on NFS can hang.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

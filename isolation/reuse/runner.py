@@ -1,7 +1,5 @@
 """The confined process of a reused container, which spawns its commands. It can import nothing once it is confined."""
 
-from __future__ import annotations
-
 import array
 import contextlib
 import ctypes

@@ -3,8 +3,6 @@ keeper mounts.
 """
 
 # ruff: noqa: PTH101, PTH102, PTH103, PTH116, PTH120
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -5,8 +5,6 @@ descriptors, because a task can rename directories.
 """
 
 # ruff: noqa: PTH104, PTH116, PTH120
-from __future__ import annotations
-
 import os
 import time
 

@@ -1,7 +1,5 @@
 """The rules for which launches may share a reused container, and the messages between that container's processes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

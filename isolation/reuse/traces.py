@@ -1,7 +1,5 @@
 """Detects what a task has left in its reused container, or changed in the runner, that the next task would inherit."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -6,8 +6,6 @@ directly or through a master, and asks for numbered frames. Frame 0 is the surve
 source keeps the last WINDOW of them, and the target asks again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import sys
@@ -139,7 +137,7 @@ async def send(side: Side) -> None:
                 listener.send(frames[number])
 
 
-def _batches(side: Side) -> Generator[list[Record], None, None]:
+def _batches(side: Side) -> Generator[list[Record]]:
     """Yield the volumes' records in lists that fit a frame, and then report their digest."""
     digest = hashlib.sha256()
     batch: list[Record] = []

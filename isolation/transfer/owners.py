@@ -3,8 +3,6 @@ where its old ones may be somebody else's. So its ids are translated by its name
 other ids stay as they are.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterator, Sequence

@@ -1,13 +1,10 @@
 """The port `transfers`: runs an agent's sides of the moves of volumes, and reports their progress."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.ids import Address, Principal
@@ -16,9 +13,9 @@ from mesos_actor.protocol.messages.operations import EndTransfer, RunTransfer, T
 from mesos_actor.protocol.ports import BasePort
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.transport.routing.routes import Routes, split
-
-if TYPE_CHECKING:
-    from mesos_actor.isolation.transfer.link import Side
+lazy from mesos_actor.isolation.confinement.id_ranges import IdRanges
+lazy from mesos_actor.isolation.transfer.link import Side, Surroundings, receive, send
+lazy from mesos_actor.isolation.transfer.reading import Uncopyable
 
 ACCEPTS: Mapping[type[Message], Sender] = {RunTransfer: Sender.PORT, EndTransfer: Sender.PORT}
 """The messages that this port accepts, and who may send each."""
@@ -66,11 +63,6 @@ class TransfersPort(BasePort):
         return report
 
     def _begin(self, request: RunTransfer) -> Side:
-        # Most agents never move a volume.
-        from mesos_actor.isolation.confinement.id_ranges import IdRanges
-        from mesos_actor.isolation.transfer.link import Side, Surroundings, receive, send
-        from mesos_actor.isolation.transfer.reading import Uncopyable
-
         host, _ = split(self._outlet.node)
         ranges = IdRanges(self._work_dir / "id_ranges")
         volumes = [directory_of(self._work_dir, directory) for directory in request.directories]

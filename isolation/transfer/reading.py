@@ -2,8 +2,6 @@
 followed, and no device or pipe is opened.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
@@ -95,7 +93,7 @@ def survey_volumes(volumes: Sequence[Path], check_wanted: Callable[[], None]) ->
     return survey
 
 
-def read_volume(volume: Path, *, may_be_linked: bool = False) -> Generator[Record, None, None]:
+def read_volume(volume: Path, *, may_be_linked: bool = False) -> Generator[Record]:
     """Yield the records of a volume that nothing writes to. `may_be_linked`: the agent may give its files further names
     meanwhile, which changes their ctimes. Raises InvalidInput, OSError."""
     stamp = attrgetter("st_mtime_ns", "st_size") if may_be_linked else attrgetter("st_ctime_ns")

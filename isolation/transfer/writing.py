@@ -4,8 +4,6 @@ Each entry is created anew, by a plain name, in a directory that this writer has
 belongs to the agent alone until all below it is written. So no link, and no other process, can lead the writer outside.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat

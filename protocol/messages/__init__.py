@@ -1,23 +1,14 @@
-"""The index of all message classes (`MESSAGES`) and record classes (`RECORDS`).
+"""The messages that actors send and the records that they store, one module for each subject.
 
-The codec and the round-trip test use this index, so every declared class is encoded and tested. The index is made at
-its first use: a short command needs few messages, and declaring all takes a tenth of its time.
+Their index is imported lazily: a short command needs few messages, and declaring all takes a tenth of its time.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
 
 from mesos_actor.protocol.messages.base import Message, Record, Value
+lazy from mesos_actor.protocol.messages.index import MESSAGES, RECORDS
 
 __all__ = ["MESSAGES", "RECORDS", "Message", "Record", "Value", "message_class"]
-
-if TYPE_CHECKING:
-    MESSAGES: dict[str, type[Message]]
-    """Every message class by its tag."""
-    RECORDS: dict[str, type[Record]]
-    """Every record class by its tag."""
 
 
 def message_class(tag: str) -> type[Message]:
@@ -27,59 +18,12 @@ def message_class(tag: str) -> type[Message]:
         for subclass in Message.__subclasses__()
         if subclass.__name__ == tag and subclass.__module__.startswith(__name__)
     )
-    found: type[Message] = next(loaded, None) or (globals().get("MESSAGES") or __getattr__("MESSAGES"))[tag]
-    return found
+    return next(loaded, None) or MESSAGES[tag]
 
 
-def __getattr__(name: str) -> Any:
-    if name not in ("MESSAGES", "RECORDS"):
-        # Authors import a message by its name alone. The import of a submodule must not make the index.
-        if name[:1].isupper():
-            with suppress(KeyError):
-                return message_class(name)
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from mesos_actor.protocol.messages import (
-        access,
-        agents,
-        checkpoints,
-        clients,
-        containers,
-        disk,
-        ended_jobs,
-        events,
-        exec_sessions,
-        executors,
-        health,
-        history,
-        hosts,
-        http,
-        jobs,
-        lane,
-        operations,
-        page,
-        questions,
-        quotas,
-        raft,
-        records,
-        registry,
-        reload,
-        results,
-        scheduler,
-        values,
-        watching,
-    )
-
-    modules = (
-        *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
-        *(events, operations, watching, history, ended_jobs, jobs, lane, records),
-        *(http, page, exec_sessions, reload, health, checkpoints, results, disk),
-        *(values.tasks, values.commands, values.containers, values.statuses, values.offers),
-    )
-    root = Message if name == "MESSAGES" else Record
-    globals()[name] = {
-        tag: cls
-        for module in modules
-        for tag, cls in vars(module).items()
-        if isinstance(cls, type) and issubclass(cls, root) and cls.__module__ == module.__name__
-    }
-    return globals()[name]
+def __getattr__(name: str) -> type[Message]:
+    """Let authors import a message by its name alone. The import of a submodule must not make the index."""
+    if name[:1].isupper():
+        with suppress(KeyError):
+            return message_class(name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,7 +1,5 @@
 """Messages between an agent and the master. (Mesos: src/messages/messages.proto)"""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -9,8 +9,6 @@ hundreds of thousands of them (restarting from a log of 100,000 entries took 1.8
 The modules that short commands load do not postpone their annotations: evaluating them from text takes thrice as long.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -9,9 +9,7 @@ existed. Their types therefore limit only the number of items, and generously. T
 arrival, by validation/rules.py or by the agent. tests/structure/test_bounds.py lists those fields.
 """
 
-from __future__ import annotations
-
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from msgspec import Meta
 
@@ -54,16 +52,14 @@ MAX_CONDITION_TEXT = 500
 MAX_FIELDS = 100
 """The most filter fields in one query."""
 
-S = TypeVar("S", bound=str)
-T = TypeVar("T")
 
-Id = Annotated[S, Meta(max_length=MAX_ID_CHARS)]
+type Id[S: str] = Annotated[S, Meta(max_length=MAX_ID_CHARS)]
 Text = Annotated[str, Meta(max_length=MAX_TEXT_CHARS)]
 Data = Annotated[bytes, Meta(max_length=MAX_DATA_BYTES)]
-Few = Annotated[tuple[T, ...], Meta(max_length=MAX_FEW)]
-Many = Annotated[tuple[T, ...], Meta(max_length=MAX_MANY)]
-All = Annotated[tuple[T, ...], Meta(max_length=MAX_ALL)]
-Tasks = Annotated[tuple[T, ...], Meta(max_length=MAX_TASKS_PER_LAUNCH)]
+type Few[T] = Annotated[tuple[T, ...], Meta(max_length=MAX_FEW)]
+type Many[T] = Annotated[tuple[T, ...], Meta(max_length=MAX_MANY)]
+type All[T] = Annotated[tuple[T, ...], Meta(max_length=MAX_ALL)]
+type Tasks[T] = Annotated[tuple[T, ...], Meta(max_length=MAX_TASKS_PER_LAUNCH)]
 Indexes = Annotated[tuple[tuple[int, int], ...], Meta(max_length=MAX_FEW)]
 Strings = Annotated[tuple[str, ...], Meta(max_length=MAX_STRINGS)]
 Variables = Annotated[dict[str, str], Meta(max_length=MAX_STRINGS)]

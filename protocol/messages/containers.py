@@ -4,8 +4,6 @@ Few of them cross the network in production. They are ordinary messages so that 
 delay a launch, or report an OOM kill.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Messages between an agent and its disk port, which measures the work directory's file system and the sandboxes."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.base import Message, Value
 

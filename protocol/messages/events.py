@@ -1,7 +1,5 @@
 """The entries of the cluster's event journal."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.protocol.fair_bounds import evicted

@@ -1,7 +1,5 @@
 """Messages between a custom executor and its agent. (Mesos: executor.proto; docs/executor-http-api.md)"""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import All, Id, Many

@@ -4,8 +4,6 @@ An exchange is one HttpRequest and its HttpResponse. A response with `more` cont
 marked `last`. If the client disconnects first, HttpGone ends the exchange.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, Principal

@@ -5,10 +5,8 @@ interpret. The leading master runs the schedulers in a few child processes. A ba
 only run, has none: it is *dormant*, and the master keeps its place in the queue and watches its tasks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -17,10 +15,7 @@ from mesos_actor.protocol.messages.base import Message, Value
 from mesos_actor.protocol.messages.bounds import Data, Few, Id, Many, Text
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Status
 from mesos_actor.protocol.resources.bundle import Resources
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import ProgressCounts
-
+lazy from mesos_actor.protocol.rows.jobs import ProgressCounts
 
 MAX_CHUNK_BYTES = 512 << 10
 """The largest chunk of a job's log, which must fit in a registry command together with a FrameworkInfo."""

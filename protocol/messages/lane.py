@@ -2,8 +2,6 @@
 have sockets of their own.
 """
 
-from __future__ import annotations
-
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import Data
 

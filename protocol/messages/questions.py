@@ -4,19 +4,15 @@ Each command loads this module, so it imports no other messages. `clients` and `
 """
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
 
 from mesos_actor.protocol.ids import Address, OperationId, Term
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import Data, Few, Id, Match, Row, Text
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 MAX_HOLD_MS = 60_000
 """The longest time for which the leader holds back its answer to a long-polling query."""
-CONDITIONS: Mapping[str, Callable[["JobRow"], bool]] = {
+CONDITIONS: Mapping[str, Callable[[JobRow], bool]] = {
     "started": lambda row: row["state"] != "disconnected",
     "over": lambda row: row["state"] == "removed" and not row.get("stopping"),
 }

@@ -5,8 +5,6 @@ holder of the cluster's key. Any of them may be lost, duplicated, delayed or reo
 needs no delivery guarantees. (Names and fields: Raft paper, figures 2 and 13; dissertation 9.6.)
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Term

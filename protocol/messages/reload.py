@@ -1,7 +1,5 @@
 """Messages for reloading a master's or an agent's configuration file."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import Few, Id

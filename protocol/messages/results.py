@@ -1,7 +1,5 @@
 """Messages that save results and workdirs, so that these files outlive their host. See features/results/."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, FrameworkId, OperationId, Principal

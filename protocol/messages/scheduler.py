@@ -1,7 +1,5 @@
 """Messages between a framework and the master. (Mesos: scheduler.proto; docs/scheduler-http-api.md)"""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,

@@ -13,8 +13,6 @@ merged changes are harmless. A task's intermediate states are in its history.
                              ◀── Changes(position=31, …)
 """
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,

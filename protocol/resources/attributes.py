@@ -4,8 +4,6 @@ Source: Mesos docs/attributes-resources.md. A value is parsed as ranges, else as
 else as text. Unlike in Mesos, a name may appear only once, and `3.10` and `01` stay text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, Self
 

@@ -10,8 +10,6 @@ checks with `contains`; or all with `*`, which `take` turns into the former on t
 Parsing and formatting are in `text.py`, ranges in `ranges.py`, attributes (re-exported here) in `attributes.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import groupby

@@ -4,8 +4,6 @@ Entries with different details are different resources: they are never added, an
 Source: Mesos include/mesos/v1/mesos.proto `Resource`; src/common/resources.cpp `addable`, `validate`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

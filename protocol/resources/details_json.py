@@ -4,8 +4,6 @@ Mesos has two formats. The older has `role` and at most one `reservation`; the n
 Source: Mesos src/common/resources_utils.cpp `convertResourceFormat`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Literal
 
@@ -22,7 +20,7 @@ from mesos_actor.protocol.resources.details import (
 )
 from mesos_actor.protocol.resources.text import invalid
 
-Json = dict[str, Any]
+type Json = dict[str, Any]
 Format = Literal["old", "new", "both"]
 
 

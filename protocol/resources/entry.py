@@ -1,7 +1,5 @@
 """A single resource entry, and functions that compare and add entries. Bundles are in `bundle.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 
@@ -25,7 +23,7 @@ MAX_ITEMS = 10_000
 
 _SCALARS = frozenset({"cpus", "mem", "disk", "gpus"})
 _USUAL = _SCALARS | {"ports"}
-_Identity = tuple[str, str, Details | None]
+type _Identity = tuple[str, str, Details | None]
 
 
 class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):

@@ -5,8 +5,6 @@ agent's total, and the agent applies it to its own total, both with `apply`.
 Source: Mesos src/common/resources_utils.cpp `getResourceConversions`; src/master/validation.cpp.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Literal
 

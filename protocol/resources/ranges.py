@@ -4,8 +4,6 @@ Source of the meaning: Mesos src/common/values.cpp (`Value::Ranges`, kept as an 
 `canonical` and `error` expects canonical ranges and returns canonical ones, in linear time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 Range = tuple[int, int]

@@ -7,8 +7,6 @@ than rounded. `mem` and `disk` count in MB, which are mebibytes, as in Mesos; th
 Everything raises InvalidInput, whose text names the field, the value and the fix.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,7 +17,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources import ranges as resource_ranges
 from mesos_actor.protocol.resources.ranges import Ranges
 
-Amount = int | str | Decimal | float
+type Amount = int | str | Decimal | float
 """A number as people write it. A float counts as the shortest decimal that prints it: 0.1 is one tenth."""
 
 MAX_TEXT_CHARS = 1_000_000

@@ -1,6 +1,6 @@
 """The rows with which the leader answers queries. docs/reference/json.md is made from them.
 
-They travel as JSON text, and are plain dicts in a program. Import them under `TYPE_CHECKING`, so that a short command
+They travel as JSON text, and are plain dicts in a program. Import them with `lazy from`, so that a short command
 loads none of this. The rows of problems and events are the fields of `Problem` and `ClusterEvent`.
 """
 

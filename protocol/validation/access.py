@@ -1,7 +1,5 @@
 """Validates and edits the access table, and the teams' settings: that table plus quotas, weights and time limits."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Mapping

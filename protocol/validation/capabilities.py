@@ -3,10 +3,9 @@
 Kernel document: capabilities(7), include/uapi/linux/capability.h. Docker's default: moby, oci/caps/defaults.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final
+lazy import difflib
 
 from mesos_actor.protocol.errors import InvalidInput
 
@@ -38,8 +37,6 @@ def mask_of(field: str, names: Iterable[str]) -> int:
     for name in names:
         short = name.upper().removeprefix("CAP_")
         if short not in NAMES:
-            import difflib  # only for errors: an idle agent does without it
-
             close = difflib.get_close_matches(short, NAMES, 1)
             fix = f"did you mean {close[0]}?" if close else "see capabilities(7) for the names"
             raise InvalidInput(f"{field}: there is no capability {name!r:.80}: {fix}")

@@ -1,7 +1,5 @@
 """Validation of a task's checks. (Mesos: src/common/validation.cpp `validateHealthCheck`, `validateCheckInfo`)"""
 
-from __future__ import annotations
-
 import re
 
 from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TEXT_CHARS

@@ -1,7 +1,5 @@
 """Validation of a container's specification (ContainerSpec). Pure; used by both master and agent."""
 
-from __future__ import annotations
-
 import re
 
 from mesos_actor.protocol.errors import InvalidInput
@@ -11,6 +9,7 @@ from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.validation.capabilities import remaining
 from mesos_actor.protocol.validation.network import NETWORKS, ports_error
 from mesos_actor.protocol.validation.secrets import secrets_error
+lazy from mesos_actor.protocol.validation.image_reference import parse_image_reference
 
 DOCKER = "docker"
 """The container type that Docker Engine runs."""
@@ -64,10 +63,6 @@ def container_error(spec: ContainerSpec) -> str | None:
 def _image_error(spec: ContainerSpec) -> str | None:
     if len(spec.image) > MAX_IMAGE_CHARS:
         return f"'image' {shown(spec.image)} has {len(spec.image)} characters; no image's name has {MAX_IMAGE_CHARS}"
-    from mesos_actor.protocol.validation.image_reference import (
-        parse_image_reference,  # most tasks have no container, and `run` must start quickly
-    )
-
     if spec.image:
         try:
             parse_image_reference(spec.image)

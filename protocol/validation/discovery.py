@@ -1,7 +1,5 @@
 """Validates a task's service discovery fields."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES

@@ -1,7 +1,5 @@
 """Validation of gauges: the metrics that are read from tasks to autoscale a service."""
 
-from __future__ import annotations
-
 import re
 
 from msgspec.structs import replace

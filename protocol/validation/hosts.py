@@ -1,7 +1,5 @@
 """Rules for cordons, drains, the maintenance schedule and pools. Errors keep Mesos' wording where it has one."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import shlex

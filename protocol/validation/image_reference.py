@@ -12,8 +12,6 @@ Source: distribution's reference/regexp.go for the first three, containers-trans
 annotations.md for names in a layout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterable

@@ -4,8 +4,6 @@
 `nofile:1024:4096;core:0` limits each process (RLimit). Mappings use the same names and values.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -24,7 +22,7 @@ NAMES = (*LIMITS, "hugetlb")
 NONE_WORDS = frozenset({"none", "unlimited", "max", "inf", "infinity"})
 """Words for "no limit". Valid only where omitting the value would imply a limit."""
 
-Amount = int | float | str
+type Amount = int | float | str
 
 _WHOLE = re.compile(r"[0-9]{1,19}")
 

@@ -6,8 +6,6 @@ Source: Mesos src/master/validation.cpp (`validateLimits` of tasks), src/slave/s
 has cpus and mem; the other limits come from cgroups (isolation/cgroups/limits.py).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple

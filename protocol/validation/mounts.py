@@ -1,7 +1,5 @@
 """Validates how a command uses persistent volumes. Source: Mesos src/master/validation.cpp `validateDiskInfo`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import pairwise

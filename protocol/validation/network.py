@@ -3,15 +3,11 @@
 Mesos: src/slave/containerizer/mesos/isolators/network (cni, port_mapping); ContainerInfo.DockerInfo.PortMapping.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
-    from mesos_actor.protocol.resources.bundle import Resources
+lazy from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMapping
+lazy from mesos_actor.protocol.resources.bundle import Resources
 
 BRIDGE = "bridge"
 """The network mode in which a container has its own address on the agent's bridge."""

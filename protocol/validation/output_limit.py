@@ -3,8 +3,6 @@
 Source: Kubernetes' containerLogMaxSize and containerLogMaxFiles (10 MiB, 5); Mesos' logrotate container logger.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from mesos_actor.protocol.errors import InvalidInput

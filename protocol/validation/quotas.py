@@ -3,8 +3,6 @@
 Texts that Mesos also has are Mesos' (src/master/quota.cpp, quota_handler.cpp).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 

@@ -4,8 +4,6 @@ Source: Mesos include/mesos/mesos.proto `RLimitInfo`, src/slave/containerizer/me
 getrlimit(2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

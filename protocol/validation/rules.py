@@ -5,21 +5,10 @@ depend on the caller: a framework may validate an accept before sending it. Sour
 src/common/validation.cpp, src/common/resources.cpp.
 """
 
-from __future__ import annotations
-
 # Few tasks need these, and each short command would wait for their import.
-__lazy_modules__ = [
-    "mesos_actor.protocol.validation.checks",
-    "mesos_actor.protocol.validation.container",
-    "mesos_actor.protocol.validation.discovery",
-    "mesos_actor.protocol.validation.mounts",
-    "mesos_actor.protocol.validation.secrets",
-    "mesos_actor.protocol.validation.templates",
-]
 
 import re
 from collections.abc import Container, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -54,20 +43,18 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import checkpointed
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.protocol.validation.checks import checks_error
-from mesos_actor.protocol.validation.container import container_error
-from mesos_actor.protocol.validation.discovery import discovery_error, shutdown_delay_error
 from mesos_actor.protocol.validation.limits import executor_task_error, limits_error
-from mesos_actor.protocol.validation.mounts import mounts_error
 from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS, published_error
 from mesos_actor.protocol.validation.output_limit import output_error
 from mesos_actor.protocol.validation.rlimits import rlimits_error
-from mesos_actor.protocol.validation.secrets import secret_uses_error, secrets_error
-from mesos_actor.protocol.validation.templates import templates_error
 from mesos_actor.protocol.validation.uris import uri_error
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.agents import RegisterAgent
+lazy from mesos_actor.protocol.messages.agents import RegisterAgent
+lazy from mesos_actor.protocol.validation.checks import checks_error
+lazy from mesos_actor.protocol.validation.container import container_error
+lazy from mesos_actor.protocol.validation.discovery import discovery_error, shutdown_delay_error
+lazy from mesos_actor.protocol.validation.mounts import mounts_error
+lazy from mesos_actor.protocol.validation.secrets import secret_uses_error, secrets_error
+lazy from mesos_actor.protocol.validation.templates import templates_error
 
 MAX_DEMAND_PARTS = 10_000
 """The most kinds, ranges and items of resources in all demands of a framework together."""

@@ -1,7 +1,5 @@
 """Validation of the names and uses of secrets."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

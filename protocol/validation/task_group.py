@@ -1,7 +1,5 @@
 """Validation of task groups, which are launched whole or not at all. (Mesos: src/master/validation.cpp)"""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 
 from mesos_actor.protocol.ids import TaskId

@@ -1,16 +1,11 @@
 """The rules of queued tasks (`Task.queued`), which run one after another on the resources of one task."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.protocol.messages.values import Launch, OutputFile, Task
 from mesos_actor.protocol.resources import ranges
 from mesos_actor.protocol.task_state import Reason, TaskState
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.agents import RunTasks
+lazy from mesos_actor.protocol.messages.agents import RunTasks
 
 MAX_QUEUED = 31
 """Limit on the tasks that are queued behind one task."""

@@ -1,8 +1,6 @@
 """Validates the limits of a team's task, so that it cannot starve other teams' tasks on its host. Pure; used by both
 master and agent while the access table is enforced. docs/reference/limits.md lists the rules."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

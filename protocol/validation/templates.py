@@ -1,7 +1,5 @@
 """Validation of a command's templates."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.protocol.messages.values import Template

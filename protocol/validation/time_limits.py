@@ -1,7 +1,5 @@
 """Validation and comparison of the time limits that an operator sets for roles and partitions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 
@@ -12,7 +10,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 
 MAX_TIME_LIMITS = 1_000
 """The most roles and partitions that may have time limits."""
-TaskSize = tuple[int, int, int]
+type TaskSize = tuple[int, int, int]
 
 FREE_GRACE_MS = 30_000
 """The part of a grace period that does not count as running time. (Slurm: KillWait)"""

@@ -1,7 +1,5 @@
 """Parses and validates the URIs of files to fetch."""
 
-from __future__ import annotations
-
 import re
 
 from mesos_actor.protocol.errors import InvalidInput

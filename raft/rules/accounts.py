@@ -5,8 +5,6 @@ while. When space is needed they are evicted first, oldest removal first, from t
 that the history has yet to take is *unarchived*, and is never evicted.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 
 import msgspec

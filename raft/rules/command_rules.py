@@ -1,7 +1,5 @@
 """Rules for the registry's commands: their sizes and owners, jobs' names and logs, and retired keys."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """The rules by which the registry applies the commands for invitations, keys and HTTP secrets."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import FrameworkId

@@ -3,8 +3,6 @@
 Only the commands in registry_state.py change them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any

@@ -5,8 +5,6 @@ the command and there is no randomness or process-dependent iteration order. Com
 nothing and returns the current records, so retries are safe. (Mesos: src/master/registry_operations.cpp)
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

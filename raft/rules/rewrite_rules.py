@@ -1,7 +1,5 @@
 """The rule of the registry's command RewriteRecords, which only migrations write."""
 
-from __future__ import annotations
-
 import contextlib
 
 from msgspec.structs import replace

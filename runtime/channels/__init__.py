@@ -1,18 +1,14 @@
 """The channels that carry a `Client`'s requests: on an asyncio loop (`looped`), or blocking the caller (`blocking`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import msgspec
 
 from mesos_actor.protocol.ids import Address, Node, OperationId, actor_of, node_of
 from mesos_actor.protocol.messages.questions import WhoLeads
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.base import Message
-    from mesos_actor.transport.security import Keys
+lazy from mesos_actor.protocol.messages.base import Message
+lazy from mesos_actor.transport.security import Keys
 
 Report = Callable[[str, Mapping[str, object]], None]
 """A callback that receives the transport's events, such as a failed handshake."""

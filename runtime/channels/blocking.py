@@ -5,15 +5,18 @@ It handles only a master that is reached directly and takes our first key. At th
 over to the full transport for good, which knows relays, other keys and the causes of failures.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
 import time
 from collections.abc import Callable, Coroutine, Mapping
 from contextvars import copy_context
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
+lazy import asyncio
+lazy import socket
+lazy import threading
+lazy from asyncio import CancelledError
+lazy from concurrent.futures import ThreadPoolExecutor
 
 import zmq
 
@@ -28,13 +31,7 @@ from mesos_actor.transport.codec import MAX_FRAME_BYTES, Batch, read_frame
 from mesos_actor.transport.key_ring import KeyRing
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.zmq_context import close_context, new_context
-
-if TYPE_CHECKING:
-    import asyncio
-
-    from mesos_actor.runtime.channels.looped import LoopedChannel
-
-T = TypeVar("T")
+lazy from mesos_actor.runtime.channels.looped import LoopedChannel
 
 CONNECT_S = 0.25
 """How long a name may take to resolve, and a TCP connection to stand."""
@@ -51,7 +48,7 @@ _troubled: set[Node] = set()
 """The masters for which this process has needed the full transport. They get it at once the next time."""
 
 
-def complete(work: Coroutine[Any, Any, T]) -> T:
+def complete[T](work: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine that awaits only what blocks."""
     with contextlib.closing(work):
         try:
@@ -65,8 +62,6 @@ def complete(work: Coroutine[Any, Any, T]) -> T:
 def _is_in_loop() -> bool:
     if "asyncio" not in sys.modules:
         return False
-    import asyncio
-
     try:
         asyncio.get_running_loop()
     except RuntimeError:
@@ -74,12 +69,10 @@ def _is_in_loop() -> bool:
     return True
 
 
-def outside_loop(work: Callable[[], T]) -> T:
+def outside_loop[T](work: Callable[[], T]) -> T:
     """Return `work()`, which may start an event loop. A notebook runs one already, and a thread can have only one."""
     if not _is_in_loop():
         return work()
-    from concurrent.futures import ThreadPoolExecutor
-
     thread = ThreadPoolExecutor(1, "mesos-actor-request")
     try:
         return thread.submit(copy_context().run, work).result()
@@ -91,12 +84,10 @@ class _Trouble(Exception):
     """The exception that makes a blocking channel switch to the full transport."""
 
 
-def _run(runner: asyncio.Runner, work: Coroutine[Any, Any, T]) -> T:
+def _run[T](runner: asyncio.Runner, work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end. Only Ctrl-C cancels the work. The runner forgets one that comes just as it has set
     its handler.
     """
-    from asyncio import CancelledError
-
     try:
         return runner.run(work, context=copy_context())
     except CancelledError:
@@ -129,7 +120,7 @@ class BlockingChannel:
     def _report(self, event: str, fields: Mapping[str, object]) -> None:
         self.report(event, fields)
 
-    def run(self, work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
+    def run[T](self, work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
         """Return the result of a coroutine that needs an asyncio loop. It gets the full transport, which then also
         carries the later requests."""
         runner, channel = self._full or self._hand_over()
@@ -139,8 +130,6 @@ class BlockingChannel:
         """Prepare for a time without requests. Returns False if work was left behind, which only `close` ends."""
         if self._full is None:
             return True
-        import asyncio
-
         runner, channel = self._full
         self._lost_links = channel.lost_links
         return not asyncio.all_tasks(runner.get_loop())
@@ -195,7 +184,7 @@ class BlockingChannel:
         if self._full is None:
             try:
                 return self._ask_directly(to, message, operation_id, time.monotonic() + timeout_s)
-            except (_Trouble, PeerError, zmq.ZMQError):
+            except _Trouble, PeerError, zmq.ZMQError:
                 link = self._links.get(node_of(to))
                 if len(_troubled) < MAX_ADDRESSES:
                     _troubled.add(node_of(to))
@@ -205,10 +194,6 @@ class BlockingChannel:
         return _run(self._full[0], self._full[1].ask(to, message, operation_id, timeout_s))
 
     def _hand_over(self) -> tuple[asyncio.Runner, LoopedChannel]:
-        import asyncio
-
-        from mesos_actor.runtime.channels.looped import LoopedChannel
-
         self._close_links()
         runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)  # not the thread's loop: threads take turns
         channel = LoopedChannel(self.masters, self.keys, self._report)
@@ -334,9 +319,6 @@ def _numeric(host: str) -> str:
     """Return an address for a host. ZeroMQ cannot be closed while it waits for a name server, so it gets no name."""
     if host.startswith("[") or (host.count(".") == 3 and host.replace(".", "").isdigit()):
         return host
-    import socket
-    import threading
-
     found: list[str] = []
 
     def look_up() -> None:

@@ -5,8 +5,6 @@ threads that ask at once get one each. It is used again only for the same master
 stand. All idle channels are closed before a fork, so the child shares no socket and the parent has no thread of ours.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os
@@ -28,7 +26,7 @@ may change unnoticed under a silent connection."""
 MAX_IDLE = 16
 """The most channels that stay open unused."""
 
-_Destination = tuple[frozenset[Address], Keys | None]
+type _Destination = tuple[frozenset[Address], Keys | None]
 
 
 class _Idle(NamedTuple):

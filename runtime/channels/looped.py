@@ -1,7 +1,5 @@
 """The channel of asyncio programs: a runtime with the full transport, and a mailbox for the answers."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

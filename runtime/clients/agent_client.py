@@ -1,12 +1,9 @@
 """A client's requests that go directly to a task's agent: signals, and reading and listing the task's sandbox."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, aclosing, closing, nullcontext, suppress
-from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
@@ -34,11 +31,10 @@ from mesos_actor.runtime.clients.read_ahead import find_read_ahead
 from mesos_actor.runtime.clients.removal_text import removal_error, utc_text
 from mesos_actor.runtime.fan_out import OUT_OF_TURN_BYTES, await_turn, crowding_s
 from mesos_actor.runtime.progress import tell, tell_once
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
-
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
+lazy from mesos_actor.runtime.clients.direct_output import OutputElsewhere, read_direct
+lazy from mesos_actor.runtime.clients.pipeline import Pipeline
 
 MAX_SILENCES = 3
 """How often a client with a failover timeout asks a silent agent. After a short outage, two requests can be lost."""
@@ -46,9 +42,6 @@ START_POLL_S = 0.2
 """The interval at which a client checks whether a task has started."""
 OUTAGE_POLL_S = 0.5
 """The pause between two attempts while an agent does not answer."""
-
-Answer = TypeVar("Answer", FileData, FileList)
-Request = TypeVar("Request", bound=ReadFile | ListFiles)
 
 
 def check_path(path: str, option: str) -> None:
@@ -124,7 +117,7 @@ class SandboxClient:
             self._task = self._task.copy()  # the row is the caller's
             self._task["state"] = TaskState.GONE
 
-    async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
+    async def _ask[Answer: (FileData, FileList)](self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
         ask = self._ask_patiently if self.is_patient else self._ask_holder
         answer = await ask(request)
         is_held = isinstance(request, ReadFile) and request.wait_ms > 0
@@ -162,13 +155,11 @@ class SandboxClient:
                     return answer
             await self.client.sleep(OUTAGE_POLL_S)
 
-    async def ask_each(
+    async def ask_each[Request: ReadFile | ListFiles, Answer: (FileData, FileList)](
         self, requests: Iterator[Request], kind: type[Answer]
-    ) -> AsyncGenerator[tuple[Request, Answer | NotFound], None]:
+    ) -> AsyncGenerator[tuple[Request, Answer | NotFound]]:
         """Yield each request with its answer, in order, while further ones are on their way. Needs an asyncio loop, and
         an earlier request that has found out who has the files."""
-        from mesos_actor.runtime.clients.pipeline import Pipeline  # commands that only read a little do without asyncio
-
         with closing(Pipeline[Request](self.client)) as pipeline:
             while True:
                 while pipeline.has_space(self.flow) and (request := next(requests, None)) is not None:
@@ -244,7 +235,7 @@ class SandboxClient:
             return None
         try:
             answer = await self._read_saved(request)
-        except (InvalidInput, Unavailable):  # the caller reports what happened at the agent
+        except InvalidInput, Unavailable:  # the caller reports what happened at the agent
             return None
         return answer if isinstance(answer, FileData | FileList) and answer.problem != "not-saved" else None
 
@@ -288,8 +279,6 @@ class SandboxClient:
                 return answer
             self.direct[path] = answer.direct
             self._warn(answer.data.decode(errors="replace"))  # from before the redirection
-
-        from mesos_actor.runtime.clients.direct_output import OutputElsewhere, read_direct
 
         if not self._has_local_files:
             raise OutputElsewhere(self._task, self.direct[path], "which this server does not read")
@@ -439,7 +428,7 @@ class SandboxClient:
             yield self.read_request(path, begin_bytes, length_bytes)
             begin_bytes += length_bytes
 
-    async def _catch_up(self, path: str, cursor: FileCursor) -> AsyncGenerator[bytes, None]:
+    async def _catch_up(self, path: str, cursor: FileCursor) -> AsyncGenerator[bytes]:
         """Yield the bytes that the file is known to have after the cursor, until it is rotated or truncated."""
         await await_turn()
         requests = self.read_requests(path, cursor.offset_bytes, cursor.offset_bytes + cursor.lag_bytes)

@@ -5,8 +5,6 @@ answered, even if the client ends before it has seen the request; a user's callb
 it wait for itself; and the client is closed when the program exits.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os
@@ -14,12 +12,10 @@ import threading
 import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.logs import Log
-
-T = TypeVar("T")
 
 
 def promise() -> Future[Any]:
@@ -86,7 +82,7 @@ class ClientThread:
         """Whether the caller runs in this thread, as the user's callbacks do."""
         return threading.current_thread() is self._thread
 
-    def ask(self, send: Callable[[Callable[[T], None]], None], fallback: Callable[[], T]) -> Future[T]:
+    def ask[T](self, send: Callable[[Callable[[T], None]], None], fallback: Callable[[], T]) -> Future[T]:
         """Call `send(reply)`, and return the future of the value that the client passes to `reply`.
 
         If the client ends first, the value is `fallback()`. Raises what `send` raises, and LocalError after a fork.
@@ -137,7 +133,7 @@ class ClientThread:
         if os.getpid() == self._pid:
             self._on_exit()
 
-    def _answer(self, future: Future[T], value: T) -> None:
+    def _answer[T](self, future: Future[T], value: T) -> None:
         with self._lock:
             self._fallbacks.pop(future, None)
         with self.calling_user():

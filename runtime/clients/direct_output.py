@@ -4,22 +4,18 @@ The file's inode tells it from another of the same name. A time never vouches fo
 speak against it: Slurm's jobs write their files anew in place, and a file system uses inodes again.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import stat
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from mesos_actor.protocol.errors import NotFound
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.containers import FileData
 from mesos_actor.protocol.messages.values import DirectOutput
 from mesos_actor.protocol.task_state import TaskState
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
+lazy from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 CLOCK_SLACK_US = 5_000_000
 """How far a file server's clock may differ from the cluster's, if no note has measured that."""

@@ -1,12 +1,9 @@
 """`Pipeline`: a client's transfer on an asyncio loop, with as many open requests as the peer's `Flow` allows."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from mesos_actor.protocol.flow import MAX_WINDOW_BYTES, PIECE_BYTES, Flow
 from mesos_actor.protocol.ids import Address
@@ -15,8 +12,6 @@ from mesos_actor.protocol.messages.containers import FileData, FileList, ListFil
 from mesos_actor.protocol.messages.exec_sessions import ExecResult, ReadExec, WriteExec
 from mesos_actor.protocol.messages.results import SendWorkdir
 from mesos_actor.runtime.client import Client
-
-R = TypeVar("R", bound=ReadFile | ListFiles | ReadExec | WriteExec | SendWorkdir)
 
 MAX_REQUESTS = MAX_WINDOW_BYTES // PIECE_BYTES
 """The default limit on a pipeline's open requests."""
@@ -28,7 +23,7 @@ _NO_TIMEOUT_S = 86_400.0
 
 
 @dataclass(slots=True)
-class _Sent(Generic[R]):
+class _Sent[R: ReadFile | ListFiles | ReadExec | WriteExec | SendWorkdir]:
     peer: Address
     flow: Flow
     request: R
@@ -36,7 +31,7 @@ class _Sent(Generic[R]):
     answer: asyncio.Task[Message | None]
 
 
-class Pipeline(Generic[R]):
+class Pipeline[R: ReadFile | ListFiles | ReadExec | WriteExec | SendWorkdir]:
     """A sliding window of pipelined requests, whose answers are used in order: `send` while `has_space`, then `wait`
     and `pop`. `close` at the end.
     """

@@ -4,12 +4,10 @@ Before a round of tasks is worked on, each host is asked for the small files of 
 finds those files here. Any other file is read by itself, and only that read reports errors.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
@@ -18,13 +16,10 @@ from mesos_actor.protocol.messages.values import SandboxPath
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.fan_out import OUT_OF_TURN_BYTES, TASKS_AT_ONCE, crowding_s, fan_out
 from mesos_actor.runtime.progress import activity
+lazy from mesos_actor.protocol.rows.tasks import LocatedTask
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import LocatedTask
+type TaskFiles = tuple[LocatedTask, Sequence[str]]
 
-    TaskFiles = tuple[LocatedTask, Sequence[str]]
-
-Item = TypeVar("Item")
 
 TASKS_PER_ROUND = 2_000
 """The most tasks whose files are read ahead at once, which bounds the memory."""
@@ -45,7 +40,7 @@ def find_read_ahead(container_id: ContainerId, path: str) -> WholeFile | None:
     return _files.get({}).get(SandboxPath(container_id, path))
 
 
-async def fan_out_reads(
+async def fan_out_reads[Item](
     client: Client,
     items: Sequence[Item],
     files_of: Callable[[Item], TaskFiles],

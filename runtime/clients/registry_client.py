@@ -2,8 +2,6 @@
 the registry. All but the status requires the cluster's key.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

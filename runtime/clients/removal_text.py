@@ -1,7 +1,5 @@
 """The messages that tell a user when and why a sandbox was removed."""
 
-from __future__ import annotations
-
 import time
 
 from mesos_actor.protocol.messages.containers import REMOVED, Removal

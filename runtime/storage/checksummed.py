@@ -3,8 +3,6 @@
 The header layout is fixed for all future versions, so corruption is never mistaken for a newer release.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterable, Iterator

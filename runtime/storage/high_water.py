@@ -6,8 +6,6 @@ that ends before its mark has therefore lost durable data. A missing or damaged 
 Standard library only: the launcher imports this.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 
@@ -38,7 +36,7 @@ def decode_mark(blob: bytes) -> Mark | None:
     """Decode a mark. Returns None if the file is empty, damaged or from another release."""
     try:
         log, *numbers = _BODY.unpack(unseal(_MAGIC, _VERSION, blob))
-    except (Unusable, struct.error):
+    except Unusable, struct.error:
         return None
     first, second, third = numbers
     return Mark(log, (first, second, third))

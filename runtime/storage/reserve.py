@@ -5,8 +5,6 @@ one at a time, with a pause: a task that writes endlessly takes all freed space,
 until that task is killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """The number by which an SQLite file names its format. It is SQLite's `user_version`; 0 is the first format too."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

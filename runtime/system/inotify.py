@@ -1,7 +1,5 @@
 """The kernel's notifications of changed files: inotify(7), through three functions of every C library."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

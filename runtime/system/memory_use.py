@@ -5,8 +5,6 @@ So the cache of files is left out, whether they are read or mapped, and shared m
 launcher imports this. Kernel documents: admin-guide/cgroup-v2.rst ("memory.stat") and filesystems/proc.rst.
 """
 
-from __future__ import annotations
-
 import os
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The program gets a process group of its own, so that whatever it has started ends with it when it hangs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -4,15 +4,12 @@ A build has only what the headers of its own host declared, and conda's are buil
 go through the C library. Each raises OSError like its original. Standard library only: the launcher imports this.
 """
 
-from __future__ import annotations
-
-__lazy_modules__ = ["collections.abc", "signal", "typing"]  # each rank of a gang imports this module
-
 import os
-import signal
 import sys
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+lazy import ctypes
+lazy import signal
+lazy from collections.abc import Iterable, Mapping, Sequence
+lazy from typing import Any
 
 _SYS_PIDFD_SEND_SIGNAL = 424
 _SYS_PIDFD_OPEN = 434
@@ -66,8 +63,6 @@ def spawn_in_session(
 def _spawn_by_libc(
     file: str, argv: Sequence[str], env: Sequence[str], actions: Sequence[tuple[Any, ...]], reset: Iterable[int]
 ) -> int:
-    import ctypes
-
     def call(function: str, *arguments: object) -> None:
         if error := libc[function](
             *(os.fsencode(argument) if isinstance(argument, str) else argument for argument in arguments)

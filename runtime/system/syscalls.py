@@ -8,14 +8,10 @@ Kernel documents: mount_setattr(2), open_tree, move_mount and fsopen in Document
 openat2(2), capabilities(7), seccomp(2).
 """
 
-from __future__ import annotations
-
-__lazy_modules__ = ["typing"]  # only annotations name it, and each rank of a gang may import this module
-
 import ctypes
 import errno
 import os
-from typing import Any
+lazy from typing import Any
 
 PROCESSOR = os.uname().machine + ("" if ctypes.sizeof(ctypes.c_void_p) == 8 else " with a 32-bit Python")
 """This host's processor architecture, which decides the numbers of its system calls."""

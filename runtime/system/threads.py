@@ -1,15 +1,10 @@
 """Runs work on threads and delivers the results on the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class Threads:
@@ -28,7 +23,7 @@ class Threads:
         #: The pool of the named queue that ran empty last. Short tasks would otherwise start a thread each.
         self._spare: ThreadPoolExecutor | None = None
 
-    def run(self, work: Callable[[], T], then: Callable[[T], None] | None = None, queue: str = "") -> None:
+    def run[T](self, work: Callable[[], T], then: Callable[[T], None] | None = None, queue: str = "") -> None:
         """Call `work` on a thread, then `then` with its result on the loop, unless the pool is closed by then. `work`
         must not raise: the exception would be lost. A named `queue` has threads of its own while it has work."""
         self._loop = self._loop or asyncio.get_running_loop()

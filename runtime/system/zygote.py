@@ -6,8 +6,6 @@ settings and keys go to the child alone, and no child finds those of another in 
 no ZeroMQ context, and exits when the control socket closes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os
@@ -15,6 +13,8 @@ import select
 import signal
 import socket
 from collections.abc import Sequence
+lazy import ctypes
+lazy import struct
 
 from mesos_actor.runtime.system.portable_calls import pidfd_open
 
@@ -69,9 +69,6 @@ def fork_watched(connection: socket.socket) -> None:
 def show_as(argv: Sequence[str]) -> None:
     """Make /proc show `argv` and the present `os.environ` for this process, as after an exec. Call it before any thread
     starts. Raises OSError if the kernel lacks PR_SET_MM_MAP (prctl(2)), which needs no privilege."""
-    import ctypes
-    import struct
-
     libc = ctypes.CDLL(None, use_errno=True)
     libc.malloc.restype = libc.sbrk.restype = ctypes.c_void_p
     arguments = b"".join(os.fsencode(word) + b"\0" for word in argv)

@@ -1,7 +1,5 @@
 """The invariant of the addresses that tasks are given for services."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Invariants of the agent's HTTP executor API and of exec sessions."""
 
-from __future__ import annotations
-
 from mesos_actor.features.mesos_api.encoding.codec import READERS
 from mesos_actor.protocol.ids import Address, Principal, node_of
 from mesos_actor.protocol.messages.containers import LaunchContainer

@@ -4,8 +4,6 @@ After each event an invariant checks only the affected state; `finish` checks ev
 which proves that it can fail (tests/simulation/checks/test_base.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import ClassVar, NamedTuple, NoReturn
@@ -51,7 +49,7 @@ AGENT = "/agent"
 _COMPOUND = frozenset({"timer", AcceptGang, *ABBREVIATIONS})
 """The kinds of event that also count as other kinds: as the timer of one name, or as the messages that they contain."""
 
-TaskKey = tuple[FrameworkId, TaskId]
+type TaskKey = tuple[FrameworkId, TaskId]
 
 
 class RunningScheduler(NamedTuple):

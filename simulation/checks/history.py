@@ -1,7 +1,5 @@
 """Invariants of ended tasks: each stays known as long as its output exists, is stored, and is counted once."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from mesos_actor.actors.master import Master

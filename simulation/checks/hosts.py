@@ -1,7 +1,5 @@
 """Invariants of hosts: cordons and drains, quarantine, and agents that start from a cloned disk."""
 
-from __future__ import annotations
-
 from mesos_actor.features.jobs.batch.output_names import result_path
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.results.shell.store import ResultStore

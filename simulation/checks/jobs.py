@@ -2,8 +2,6 @@
 (simulation/judge).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from mesos_actor.actors.agent_parts.workload import TaskRun

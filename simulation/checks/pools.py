@@ -1,7 +1,5 @@
 """Invariants of pools, judged by the instances that the simulated provider really has."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.messages.hosts import CallProvider
 from mesos_actor.protocol.messages.registry import Committed, PoolRecord
 from mesos_actor.simulation.checks.base import ClusterInvariant

@@ -1,8 +1,6 @@
 """Invariants of the replicated registry: linearizability, and the externally visible part of the five properties in
 figure 3 of the Raft paper, checked after every event of a master's process."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Invariants of leader fencing, container cleanup and starvation."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Invariants of resource sharing: no offer exceeds a quota, gangs are placed whole, and lent resources are returned."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import ClassVar
 

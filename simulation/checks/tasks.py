@@ -1,7 +1,5 @@
 """Invariants of tasks: none is lost or run twice; groups, queues and health checks keep their rules."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from mesos_actor.actors.agent_parts.workload import TaskRun

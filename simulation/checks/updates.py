@@ -1,7 +1,5 @@
 """The invariant that a service's rolling update stops ready instances only when that is safe."""
 
-from __future__ import annotations
-
 from mesos_actor.features.jobs.service.instances import ServiceInstance
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.service.state import ServiceState, part_of

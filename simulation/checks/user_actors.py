@@ -2,15 +2,13 @@
 child outlives its parent.
 """
 
-from __future__ import annotations
-
 from mesos_actor.features.user_actors.frames import PROGRAM, WireCall
 from mesos_actor.features.user_actors.supervisor import ActorSupervisor
 from mesos_actor.features.user_actors.worker import Incarnation
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
 
-Life = tuple[str, str]
+type Life = tuple[str, str]
 """An actor's name and the `life` in its task ids."""
 
 

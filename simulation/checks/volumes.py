@@ -1,7 +1,5 @@
 """Invariants of reservations and persistent volumes."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.agent_parts.workload import TaskRun
 from mesos_actor.features.jobs.service.scheduler import Service
@@ -16,7 +14,7 @@ from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.trace import Event
 
-Key = tuple[str, str, str]
+type Key = tuple[str, str, str]
 """The machine, role and id of a volume."""
 
 

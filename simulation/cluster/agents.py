@@ -1,7 +1,5 @@
 """Simulated machines with an agent: its process, its containers, and the processes of the executors on it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -58,7 +56,7 @@ FAULT_VARIABLE = "SIMULATED_FAULT"
 """The environment variable that marks a task which a fault has submitted. A test's `runs` is asked only about the
 test's own tasks.
 """
-Runs = Callable[[LaunchContainer], Run]
+type Runs = Callable[[LaunchContainer], Run]
 
 
 class SimExecutors:

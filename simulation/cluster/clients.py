@@ -1,7 +1,5 @@
 """Simulated clients other than frameworks: the operator, registry users and hostile clients."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A simulated cloud provider of hosts, which can be slow, can fail, and can list new instances late."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

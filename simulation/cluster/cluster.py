@@ -15,11 +15,9 @@ takes three virtual seconds, `false` fails, a service runs on, and everything el
 otherwise. A run is determined by the arguments, the seed and the plan; the invariants (checks/) are checked throughout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.executor import Executor
@@ -56,8 +54,6 @@ from mesos_actor.simulation.judge.verdict import judge
 from mesos_actor.simulation.world.host import Host
 from mesos_actor.simulation.world.machine import Disk
 from mesos_actor.simulation.world.world import InvariantViolation, NotReached, World
-
-F = TypeVar("F", bound=Framework)
 
 MAX_MASTERS = 7
 """The most masters that a simulated cluster can have."""
@@ -252,9 +248,11 @@ class SimCluster:
         return added
 
     @overload
-    def spawn(self, framework: F, *, name: str = "", principal: str = "") -> F: ...
+    def spawn[F: Framework](self, framework: F, *, name: str = "", principal: str = "") -> F: ...
     @overload
-    def spawn(self, framework: Callable[[], F], *, name: str = "", principal: str = "") -> SimFramework[F]: ...
+    def spawn[F: Framework](
+        self, framework: Callable[[], F], *, name: str = "", principal: str = ""
+    ) -> SimFramework[F]: ...
     def spawn(
         self, framework: Framework | Callable[[], Framework], *, name: str = "", principal: str = ""
     ) -> Framework | SimFramework:

@@ -2,8 +2,6 @@
 steer its search.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from functools import partial

@@ -2,8 +2,6 @@
 really send.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.clients import KillByOperator

@@ -1,7 +1,5 @@
 """The fault API for tests: `sim.faults.drop("master-0", fw, nth=2)`, `sim.faults.crash("agent-1", at_s=4)`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 
@@ -17,7 +15,7 @@ from mesos_actor.simulation.world.host import Host
 from mesos_actor.simulation.world.plan import SeededPlan, with_hosts
 from mesos_actor.simulation.world.world import World
 
-Who = str | Host | SimMaster | SimAgent | SimFramework | Framework
+type Who = str | Host | SimMaster | SimAgent | SimFramework | Framework
 """A host in a fault: its name, such as `master-0` or `master0`, or the simulated master, agent or framework on it."""
 
 _TO_COME = re.compile(r"agent\d+|framework\d+|agent\d+-executor\d+")

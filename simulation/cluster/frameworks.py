@@ -1,9 +1,7 @@
 """Simulated processes of frameworks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.callback_names import provide
@@ -17,8 +15,6 @@ from mesos_actor.simulation.cluster.agents import SimExecutors
 from mesos_actor.simulation.cluster.task_threads import SimCallbackHost
 from mesos_actor.simulation.world.callbacks import Callback
 from mesos_actor.simulation.world.world import NotReached, World
-
-F_co = TypeVar("F_co", bound=Framework, covariant=True, default=Any)
 
 DELIVERY_BOUND_S = 600
 """The most virtual time that `deliver` waits for a framework to handle a value."""
@@ -37,7 +33,7 @@ RECORDED = (
 """The callbacks of a framework whose calls are logged."""
 
 
-class SimFramework(Generic[F_co]):
+class SimFramework[F_co: Framework = Any]:
     """A framework on its own simulated host. Each process creates a new framework instance; `framework` is
     the latest.
     """

@@ -1,8 +1,6 @@
 """Simulated executors of Mesos' HTTP API and of its native driver. They run for every executor whose command is
 `http-executor` or `native-executor`."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import zlib

@@ -6,8 +6,6 @@ Every request carries a marker, so that any effect on other users can be detecte
 (checks/access.py).
 """
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Callable, Iterable

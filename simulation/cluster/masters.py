@@ -1,15 +1,13 @@
 """Simulated machines with a master: its process, its replica of the registry, its history's database, and the
 processes of its jobs' schedulers."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import sqlite3
 import weakref
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.master import Master
@@ -37,7 +35,6 @@ from mesos_actor.simulation.world.agent_ports import FakeDisk
 from mesos_actor.simulation.world.host import Host
 from mesos_actor.simulation.world.world import World
 
-T = TypeVar("T")
 OTHER_KINDS = load_schedulers()
 """The kind of a job -> the factory of its scheduler, for the kinds that features add."""
 WORK_US = 2_000
@@ -78,7 +75,7 @@ class SimDatabase:
         if self._host.disk_full:
             raise OSError(errno.ENOSPC, "the disk is nearly full")
 
-    def run(self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def run[T](self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
         outlet = self._outlet
 
         def do() -> None:

@@ -15,8 +15,6 @@ one, and a test of one second as hard as one of a minute. The messages of a reco
 how a second fault comes to strike during the recovery from the first.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Hashable
 from typing import Literal
@@ -33,7 +31,7 @@ from mesos_actor.simulation.world.host import Host
 from mesos_actor.simulation.world.trace import HUMBLE, Event
 from mesos_actor.simulation.world.world import World
 
-HostKind = Literal["master", "agent", "framework", "executor", "program"]
+type HostKind = Literal["master", "agent", "framework", "executor", "program"]
 
 ARMING_CHANCE: dict[HostKind, float] = {
     "master": 0.03,

@@ -1,11 +1,8 @@
 """Plays a workload on a simulated cluster: does each of its steps when it is due."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -34,10 +31,13 @@ from mesos_actor.simulation.cluster.sample_frameworks import CommandUser, OfferH
 from mesos_actor.simulation.cluster.stage import Stage
 from mesos_actor.simulation.cluster.workload import AnyStep
 from mesos_actor.simulation.world.schedule import START_US
-
-if TYPE_CHECKING:
-    from mesos_actor.simulation.cluster.interfaces.slurm_user import SlurmUser
-    from mesos_actor.simulation.cluster.sample_actors import ActorUser
+lazy from mesos_actor.simulation.cluster.interfaces.call_user import CallUser
+lazy from mesos_actor.simulation.cluster.interfaces.cron_user import CronUser
+lazy from mesos_actor.simulation.cluster.interfaces.guests import GuestUser
+lazy from mesos_actor.simulation.cluster.interfaces.mesos_user import MesosUser
+lazy from mesos_actor.simulation.cluster.interfaces.slurm_user import SlurmUser
+lazy from mesos_actor.simulation.cluster.sample_actors import ActorUser
+lazy from mesos_actor.simulation.cluster.visits.play import start_visit
 
 
 class Play:
@@ -121,10 +121,6 @@ class Play:
             if isinstance(step, workload.RunJob) and (program := self._jobs.all[-1].program):
                 self.frameworks.append(program)
         elif isinstance(step, workload.OfVisitors):
-            from mesos_actor.simulation.cluster.visits.play import (
-                start_visit,  # most workloads need none of the commands' code
-            )
-
             start_visit(self._sim, self._jobs, step)
         elif isinstance(step, workload.OfHosts):
             self._hosts.do(step)
@@ -142,24 +138,14 @@ class Play:
         """Each interface is imported at its first use, since most workloads need none."""
         match step:
             case workload.KeepSchedule():
-                from mesos_actor.simulation.cluster.interfaces.cron_user import CronUser
-
                 self.interface_users.append(CronUser(self._sim, step))
             case workload.MakeCalls():
-                from mesos_actor.simulation.cluster.interfaces.call_user import CallUser
-
                 self.interface_users.append(CallUser(self._sim, step))
             case workload.UseMesosApi():
-                from mesos_actor.simulation.cluster.interfaces.mesos_user import MesosUser
-
                 self.interface_users.append(MesosUser(self._sim, step))
             case workload.RunGuest():
-                from mesos_actor.simulation.cluster.interfaces.guests import GuestUser
-
                 self.interface_users.append(GuestUser(self._sim, step))
             case workload.Sbatch() | workload.OrderSlurmJob():
-                from mesos_actor.simulation.cluster.interfaces.slurm_user import SlurmUser
-
                 if self._slurm_user is None:
                     self._slurm_user = SlurmUser(self._sim)
                     self.interface_users.append(self._slurm_user)
@@ -176,8 +162,6 @@ class Play:
             case workload.RunCommands():
                 self.frameworks.append(sim.add_framework(lambda: CommandUser(step.jobs)))
             case workload.UseActors():
-                from mesos_actor.simulation.cluster.sample_actors import ActorUser
-
                 self._programs.append(ActorUser(sim.user_actors, [master.address for master in sim.masters], step))
             case workload.DoChores():
                 sim.add_executor("a", Worker)

@@ -1,7 +1,5 @@
 """Plays the steps of a workload that add, drain and end hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Plays the steps of a workload that submit jobs and send them requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 

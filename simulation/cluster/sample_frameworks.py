@@ -1,8 +1,6 @@
 """Workloads for simulated clusters: a framework and its executors that use every part of the public API, one that
 applies random resource operations, and a program that uses `Commands`."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any

@@ -1,9 +1,7 @@
 """The interface of a simulated cluster that the steps of a workload use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework
@@ -15,9 +13,7 @@ from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.simulation.judge.record import Guest, Record
 from mesos_actor.simulation.world.world import World
-
-if TYPE_CHECKING:
-    from mesos_actor.simulation.cluster.user_actors import SimActors
+lazy from mesos_actor.simulation.cluster.user_actors import SimActors
 
 
 class Stage(Protocol):

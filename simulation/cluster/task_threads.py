@@ -4,8 +4,6 @@ Each `run_task` has a real thread, but the thread and the simulation take turns,
 turn ends when it returns or calls `time.sleep`, and it gets the next turn after that much virtual time.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import traceback

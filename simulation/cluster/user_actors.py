@@ -2,8 +2,6 @@
 call the actors.
 """
 
-from __future__ import annotations
-
 import random
 import traceback
 from collections import deque

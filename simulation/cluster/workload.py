@@ -5,8 +5,6 @@ requests, failures that the plan of faults cannot describe, and programs that us
 (sample_frameworks.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Literal
 

@@ -2,8 +2,6 @@
 then faults follow.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 

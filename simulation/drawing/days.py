@@ -6,11 +6,8 @@ with its services and its queue, for long enough that whatever the cluster owes 
 meets what the first has left: services, past use, waiting jobs and lost hosts. At the end the operator cancels it all.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -23,8 +20,6 @@ from mesos_actor.simulation.drawing.job_files import Dice
 from mesos_actor.simulation.runs.trial import ClusterShape, Machine, Trial
 from mesos_actor.simulation.world.faults import Crash, Isolate, RandomFaults, Stop, Timed
 from mesos_actor.simulation.world.schedule import START_US
-
-Event = TypeVar("Event", bound=AnyStep | Timed)
 
 BUSY_S = 70
 """The time from the start of a shift within which its jobs are submitted."""
@@ -133,7 +128,7 @@ def draw_throttling(rng: random.Random, work: list[AnyStep]) -> list[AnyStep]:
     return [*(step for step in work if step is not weather), replace(weather, throttled_share=0.2)]
 
 
-def _later(events: Iterable[Event], by_us: int) -> Iterator[Event]:
+def _later[Event: AnyStep | Timed](events: Iterable[Event], by_us: int) -> Iterator[Event]:
     return (replace(event, at_us=event.at_us + by_us) for event in events)
 
 

@@ -1,7 +1,5 @@
 """Generates random details of job files: the keys that do not affect scheduling, and the mistakes of a draft."""
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 enough to check their fair shares.
 """
 
-from __future__ import annotations
-
 import random
 
 from msgspec.structs import replace

@@ -5,14 +5,11 @@ needs come together far more often than if every file could have every key. Most
 features that real clusters use together, which that day uses heavily, and beside which it has few others.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
-T = TypeVar("T")
 File = dict[str, Any]
 
 FEATURES = {
@@ -139,7 +136,7 @@ class Dice:
             chance = math.sqrt(chance)
         return feature in self.features and self.rng.random() < chance
 
-    def one_of(self, *choices: T) -> T:
+    def one_of[T](self, *choices: T) -> T:
         return self.rng.choice(choices)
 
     def some(self, feature: str, chance: float, **choices: Sequence[Any]) -> File:

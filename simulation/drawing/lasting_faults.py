@@ -5,8 +5,6 @@ Some work runs when the fault begins, and more comes after five minutes, when th
 images, secrets, volumes and checks more often than those of a day.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

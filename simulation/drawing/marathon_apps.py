@@ -1,7 +1,5 @@
 """Generates a random Marathon app or pod, and converts it as `service import` does, for a simulated cluster to run."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Generates a random trial with batches whose steps hand files on, while hosts are drained, fail and go."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -2,8 +2,6 @@
 sequel stays as it was drawn.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

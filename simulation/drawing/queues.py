@@ -4,8 +4,6 @@ Mistakes in who gets capacity need a rare order of ends, offers and preemptions,
 them. A queue scene leaves out all that has no bearing on that order, and costs a small part of another seed.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -4,8 +4,6 @@ lost, and an operator releases the restored jobs.
 Nobody sends a request between the backup and the loss, since the judge would take that request to be still in force.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

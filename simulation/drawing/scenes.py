@@ -5,8 +5,6 @@ A day has much work and few faults, so most of its time goes into what works any
 costs a fraction of a day, and is aimed at no particular bug. Meanwhile people look at the cluster and at their jobs.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import Literal

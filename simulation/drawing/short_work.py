@@ -2,8 +2,6 @@
 faults do, on any cluster with two cpus.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from typing import Any

@@ -3,8 +3,6 @@
 A member is ready only while a majority of the members runs, so one stop too many takes the whole store down.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@
 Such a trial searches the protocols: replication, recovery, and the delivery of updates.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -35,7 +33,7 @@ STORM = 14
 """Number of leader changes, and of stalls, in `storm`."""
 ROUND_US = 6 * SECOND_US
 """Duration of one cycle in `seesaw`, in which a master loses and regains leadership."""
-Situation = tuple[list[AnyStep], list[Timed]]
+type Situation = tuple[list[AnyStep], list[Timed]]
 """The workload steps and the faults that a scenario adds to a trial."""
 WITH_HISTORY = 0.25
 """Probability that the masters of a random run keep a history."""

@@ -6,8 +6,6 @@ a host is rented. Each tiny run strikes that very host, or the master, at one su
 the judge must excuse a delay after every further request or fault, and such an excuse hides the harm of a bug.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -2,8 +2,6 @@
 checkpoints are being copied.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Chooses the kind of random trial for a seed, and generates that trial."""
 
-from __future__ import annotations
-
 import random
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Test harnesses that run one framework or one executor with its real driver, without a cluster."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable
 from itertools import count

@@ -2,19 +2,14 @@
 plays all of its peers.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US, ActorLike, CancelTimer, Context, Log, Persist, SetTimer
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, Node, Principal
 from mesos_actor.protocol.messages.base import Message, Record
-
-A = TypeVar("A", bound=ActorLike)
-M = TypeVar("M", bound=Message)
 
 START_US = 1_700_000_000 * SECOND_US
 """The time on the actor's clock at its start, in microseconds since 1970."""
@@ -26,7 +21,7 @@ AGENT = Address("tcp://agent0:5051/agent")
 """The address of the agent in a harness."""
 
 
-class Harness(Generic[A]):
+class Harness[A: ActorLike]:
     """A test harness that runs one actor on a virtual clock, without a cluster. Nothing happens unless the test calls a
     method, and an actor's exception comes out of that call.
 
@@ -107,7 +102,7 @@ class Harness(Generic[A]):
             self._fire(name)
         self.now_us = max(self.now_us, end_us)
 
-    def messages(self, kind: type[M]) -> list[M]:
+    def messages[M: Message](self, kind: type[M]) -> list[M]:
         """Return the messages of one class in `sent`.
 
         Args:

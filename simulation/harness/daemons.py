@@ -1,7 +1,5 @@
 """Test harnesses that run one master or one agent without a cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.actors.agent import Agent

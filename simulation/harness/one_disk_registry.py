@@ -1,7 +1,5 @@
 """A registry for tests of the master: one disk, no replicas, the same messages. Every start leads in a new term."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Actor, Context, handles
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.ids import Address, ClusterId, Role, Term, local

@@ -1,7 +1,5 @@
 """Checks that a backfill runs each of its times once, within its limit, and nothing after it was cancelled."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import takewhile

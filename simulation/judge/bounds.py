@@ -2,8 +2,6 @@
 that it ends with its job.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

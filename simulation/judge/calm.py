@@ -11,8 +11,6 @@ A host in trouble can delay any start at first, because the leader may have sent
 know which hosts the leader counts on, and only a silent host is certainly not among them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The judge's own model of which task fits on which host, written from the users' documents."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import reduce

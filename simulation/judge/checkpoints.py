@@ -2,8 +2,6 @@
 folder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.facts import Facts

@@ -1,7 +1,5 @@
 """Works out which resources a job was waiting for at a given time, from the job's file and the ledger of processes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.capacity import ResourceRequest

@@ -1,7 +1,5 @@
 """Queries on the record of a run that the checks of several promises share."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ The cluster's own reading is in features/jobs/specs. This one is separate on pur
 forgets or misreads shows as a broken promise. The files are valid, because the cluster has accepted them.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Checks the promise that a task finds exactly the files that the instances before it have handed on."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 

@@ -2,8 +2,6 @@
 was for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.capacity import LEAVING_S, ResourceRequest, Vacancies

@@ -2,8 +2,6 @@
 until its very end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.capacity import ResourceRequest, Vacancies

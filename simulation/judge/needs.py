@@ -1,7 +1,5 @@
 """Works out whether a task may have lacked what it needs besides capacity: its image, its secrets or its volumes."""
 
-from __future__ import annotations
-
 from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, Facts, is_within
 from mesos_actor.simulation.judge.files import TaskNeeds, TaskSection
 from mesos_actor.simulation.judge.record import JobTrace

@@ -2,8 +2,6 @@
 work at all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from mesos_actor.simulation.judge.record import NEVER, Host, Record, Trouble, TroubleKind

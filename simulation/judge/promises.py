@@ -1,7 +1,5 @@
 """The list of the cluster's promises to users, which the judge checks, and of the exemptions from them."""
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

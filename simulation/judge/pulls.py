@@ -2,8 +2,6 @@
 the image registry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.capacity import LEAVING_S

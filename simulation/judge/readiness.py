@@ -1,7 +1,5 @@
 """Works out which instances of a service were ready for clients when one instance was stopped."""
 
-from __future__ import annotations
-
 from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, Facts
 from mesos_actor.simulation.judge.files import seconds
 from mesos_actor.simulation.judge.record import Process, Span

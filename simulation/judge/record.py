@@ -2,12 +2,9 @@
 of the run.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -527,10 +524,7 @@ class Record(msgspec.Struct, kw_only=True):
     overdue_after_s: float = 86_400
 
 
-O = TypeVar("O", bound=Request)  # noqa: E741
-
-
-def in_force(requests: Iterable[O], from_s: float, to_s: float) -> list[O]:
+def in_force[O: Request](requests: Iterable[O], from_s: float, to_s: float) -> list[O]:
     """Of requests that replace each other, return those that may have been in force at some time in between."""
     sent = [request for request in requests if request.sent_s <= to_s]
     replaced_before_s = max((request.sent_s for request in sent if request.done_s <= from_s), default=-NEVER)

@@ -1,7 +1,5 @@
 """Checks that a host that refuses a checkpoint is left alone for a while."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator

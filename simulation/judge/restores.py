@@ -2,8 +2,6 @@
 after the release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.batches import QUEUE_S

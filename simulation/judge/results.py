@@ -1,7 +1,5 @@
 """Checks that the files of finished tasks stay for the stated time, and that any loss is explained."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.facts import RECONNECT_S, Facts

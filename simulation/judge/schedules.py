@@ -1,7 +1,5 @@
 """Checks that every cron job submits a run at each of its times, and obeys its `overlap`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from itertools import combinations, dropwhile, pairwise, takewhile

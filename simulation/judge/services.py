@@ -2,8 +2,6 @@
 off only while an instance keeps failing. waiting.py checks that an instance comes back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations, pairwise
 

@@ -4,8 +4,6 @@ end.
 The judge counts turnover instead of time, so one rule holds for tasks of a second and for tasks of a day.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import permutations

@@ -1,7 +1,5 @@
 """Checks that a host takes no new work while its health check fails, or after it has crashed repeatedly."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.facts import CLOCK_TOLERANCE, IN_FLIGHT_S, PATIENCE_S, Facts

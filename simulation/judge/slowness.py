@@ -1,7 +1,5 @@
 """Checks that `status` names a host with a slow disk, and that this host is the last to get work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.calm import Calm

@@ -2,8 +2,6 @@
 shutdown fails no batch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.facts import IN_FLIGHT_S, Facts

@@ -2,8 +2,6 @@
 cluster's stops leave the store a quorum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 

@@ -2,8 +2,6 @@
 failed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.demand import may_have_failed, possible_failures

@@ -2,8 +2,6 @@
 first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.simulation.judge.capacity import JOINING_S, ResourceRequest, Vacancies, closure_of

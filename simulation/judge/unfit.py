@@ -1,7 +1,5 @@
 """Finds the jobs that can never start. The cluster breaks no promise to such a job, but a test of it shows nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.protocol.resources.text import amount_text

@@ -1,7 +1,5 @@
 """Checks that a service's rolling update begins, continues to the last instance, and is rolled back if it fails."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise

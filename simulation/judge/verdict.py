@@ -1,7 +1,5 @@
 """The judge's entry point, which checks the record of a run against all of the cluster's promises."""
 
-from __future__ import annotations
-
 from mesos_actor.simulation.judge.backfills import check_backfills
 from mesos_actor.simulation.judge.batches import check_batches
 from mesos_actor.simulation.judge.bounds import check_bounds

@@ -2,8 +2,6 @@
 most of their start-up time.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

@@ -3,15 +3,13 @@
 It is an `AnyCluster`, like `SimCluster`. It terminates only the processes that it started and their descendants.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from mesos_actor.actors.framework import Framework
 from mesos_actor.protocol.environment import TEST_MASTERS
@@ -25,7 +23,6 @@ from mesos_actor.simulation.any_cluster import AnyScheduler
 from mesos_actor.simulation.pytest_plugin.forking import fork_daemon
 from mesos_actor.simulation.pytest_plugin.local_scheduler import LocalScheduler
 
-F = TypeVar("F", bound=Framework)
 END_LIMIT_S = 10.0
 """The timeout of a command that collects details for a failure report."""
 LOOK_AGAIN_S = 0.01
@@ -187,9 +184,9 @@ class LocalCluster:
         return [member for name, member in self.members.items() if name in self._agent_names]
 
     @overload
-    def spawn(self, framework: F) -> F: ...
+    def spawn[F: Framework](self, framework: F) -> F: ...
     @overload
-    def spawn(self, framework: Callable[[], F]) -> AnyScheduler[F]: ...
+    def spawn[F: Framework](self, framework: Callable[[], F]) -> AnyScheduler[F]: ...
     def spawn(self, framework: Framework | Callable[[], Framework]) -> Framework | AnyScheduler[Framework]:
         """Run a framework in a thread of its own, until it stops or the cluster is closed.
 

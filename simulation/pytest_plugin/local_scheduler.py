@@ -1,24 +1,21 @@
 """Runs a scheduler against a test's real cluster, in a thread, so that the test can inspect the scheduler object."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from mesos_actor.actors.framework import Framework
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.session import Session, running
 
-F = TypeVar("F", bound=Framework)
 END_LIMIT_S = 15.0
 """The longest wait for a scheduler's thread to start or to end."""
 
 
-class LocalScheduler(Generic[F]):
+class LocalScheduler[F: Framework]:
     """A scheduler that runs in a thread against a test's real cluster, and can crash and restart. It implements
     `AnyScheduler`, and its runs share `state_dir`.
     """

@@ -6,8 +6,6 @@ from the package until a test needs it.
 PYTEST_DONT_REWRITE
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
@@ -18,15 +16,23 @@ import textwrap
 from collections.abc import Callable, Generator, Iterator, Sequence
 from importlib.machinery import ModuleSpec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from types import LazyImportType
+from typing import Any
+lazy from unittest import mock
 
 import pytest
+lazy from hypothesis.errors import UnsatisfiedAssumption
 
-if TYPE_CHECKING:
-    from mesos_actor.simulation.cluster.cluster import SimCluster
-    from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster
-    from mesos_actor.simulation.recording import Recording
-    from mesos_actor.simulation.runs.replay import Replay
+lazy from mesos_actor.features.slurm.shell.commands import write_commands
+lazy from mesos_actor.protocol.environment import MASTERS, NO_MASTERS, TEST_MASTERS
+lazy from mesos_actor.protocol.errors import InvalidInput
+lazy from mesos_actor.protocol.suggestions import command
+lazy from mesos_actor.simulation import recording
+lazy from mesos_actor.simulation.cluster.cluster import SimCluster
+lazy from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster
+lazy from mesos_actor.simulation.pytest_plugin.reporting import Failure, make_sim
+lazy from mesos_actor.simulation.recording import Recording
+lazy from mesos_actor.simulation.runs.replay import DIRECTORY, Replay, path_for, read_replay
 
 _SIMULATOR = "mesos_actor.simulation.recording"
 """The name of a module that is loaded as soon as a test module imports the simulator."""
@@ -34,6 +40,11 @@ DOUBTS = "what this passed simulation does not show"
 """The title of a section of a test's report, and of the summary of these sections."""
 MARK = "sim(**arguments): arguments of mesos_actor.testing.cluster for the fixture `sim`; `chances=` draws faults"
 """The declaration of the pytest marker `sim`."""
+
+
+def __dir__() -> list[str]:
+    """Hide the lazy imports from pytest, which reads every listed name of a plugin and would so resolve them."""
+    return [name for name, value in globals().items() if not isinstance(value, LazyImportType)]
 
 
 class _PlainFinder:
@@ -101,10 +112,6 @@ _TOLD: pytest.StashKey[BaseException] = pytest.StashKey()
 
 
 def _read(path: Path) -> Replay:
-    from mesos_actor.protocol.errors import InvalidInput
-    from mesos_actor.protocol.suggestions import command
-    from mesos_actor.simulation.runs.replay import read_replay
-
     try:
         found = read_replay(path)
     except InvalidInput as error:
@@ -190,9 +197,6 @@ def _doubts(item: pytest.Item) -> list[str]:
 
 def _recall_failure(machine: str, root: Path) -> list[str]:
     """Return what has changed since this state machine failed. Hypothesis forgets an example that passes, silently."""
-    from mesos_actor.protocol.errors import InvalidInput
-    from mesos_actor.simulation.runs.replay import DIRECTORY, path_for, read_replay
-
     path = path_for(machine, root / DIRECTORY)
     if not machine or not path.exists():
         return []
@@ -227,8 +231,6 @@ def _story(item: pytest.Item, error: BaseException) -> list[tuple[str, str]]:
     if item.stash.get(_TOLD, None) is error:
         return []
     item.stash[_TOLD] = error
-    from mesos_actor.simulation.pytest_plugin.reporting import Failure
-
     failure = Failure(item, recording, error)
     sections = _attempt("simulation", lambda: failure.text(item.config.option.sim_trace))
     if item.config.option.sim_mermaid:
@@ -265,8 +267,6 @@ def _recording_examples(item: pytest.Item) -> Iterator[None]:
     if handle is None or recording is None or inspect.iscoroutinefunction(handle.inner_test):
         yield
         return
-    from hypothesis.errors import UnsatisfiedAssumption
-
     inner_test = handle.inner_test
     played_seeds: set[tuple[int, ...]] = set()
     has_failed = False
@@ -309,7 +309,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
     if _SIMULATOR not in sys.modules and "sim" not in getattr(item, "fixturenames", ()):
         return (yield)
     try:
-        from mesos_actor.simulation import recording
+        make_recording = recording.Recording
     except ImportError:
         return (yield)  # on Windows; the fixture raises this error again, for its test alone
 
@@ -317,7 +317,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
     seed = replay.seed if replay is not None else item.config.option.sim_seed
     faults = None if replay is None else replay.faults
     work = () if replay is None else replay.work
-    current = recording.current = item.stash[_RECORDING] = recording.Recording(item.nodeid, seed, faults, work)
+    current = recording.current = item.stash[_RECORDING] = make_recording(item.nodeid, seed, faults, work)
     current.tolerates_unfit_jobs = bool(item.config.getini("sim_tolerates_unfit_jobs"))
     try:
         return (yield)
@@ -329,8 +329,6 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
 @pytest.fixture(scope="session")
 def _mesos_actor_slurm_dir() -> Iterator[str]:
     """A directory with our `sbatch` and its siblings."""
-    from mesos_actor.features.slurm.shell.commands import write_commands
-
     with tempfile.TemporaryDirectory(prefix="mesos-actor-slurm-") as directory:
         write_commands(directory)
         yield directory
@@ -339,8 +337,6 @@ def _mesos_actor_slurm_dir() -> Iterator[str]:
 @pytest.fixture
 def _mesos_actor_no_cluster(_mesos_actor_slurm_dir: str) -> Iterator[pytest.MonkeyPatch]:
     """Keep the test and its subprocesses from every real cluster, also from a real Slurm."""
-    from mesos_actor.protocol.environment import NO_MASTERS, TEST_MASTERS
-
     with pytest.MonkeyPatch.context() as patch:  # not the test's own, which the test may undo
         patch.setenv(TEST_MASTERS, NO_MASTERS)
         patch.setenv("PATH", os.pathsep.join([_mesos_actor_slurm_dir, *os.get_exec_path()]))
@@ -353,10 +349,6 @@ def _mesos_actor_guard_first(request: pytest.FixtureRequest) -> Iterator[None]:
     if "_mesos_actor_no_cluster" not in request.fixturenames:
         yield
         return
-
-    from unittest import mock
-
-    from mesos_actor.protocol.environment import NO_MASTERS, TEST_MASTERS
 
     path = os.pathsep.join([request.getfixturevalue("_mesos_actor_slurm_dir"), *os.get_exec_path()])
 
@@ -372,9 +364,6 @@ def sim(request: pytest.FixtureRequest, _mesos_actor_no_cluster: pytest.MonkeyPa
     `@pytest.mark.sim(agents=5, masters=1, …)` gives other arguments to `mesos_actor.testing.cluster`;
     `chances=Chances(…)` lets the seed draw faults as well.
     """
-    from mesos_actor.simulation import recording
-    from mesos_actor.simulation.pytest_plugin.reporting import make_sim
-
     current = recording.current
     assert current is not None
     if not current.replays:
@@ -388,9 +377,6 @@ def cluster(
 ) -> Iterator[LocalCluster]:
     """A real cluster for one test: one master and two agents as processes on this host, or with `--cluster-masters` the
     one that is named. Every client in the test and in its subprocesses reaches this cluster, and no other."""
-    from mesos_actor.protocol.environment import MASTERS, TEST_MASTERS
-    from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster
-
     monkeypatch = _mesos_actor_no_cluster
     with LocalCluster(tmp_path, masters=request.config.option.cluster_masters, fork=True) as local:
         monkeypatch.setenv(MASTERS, local.masters)

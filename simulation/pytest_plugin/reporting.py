@@ -1,7 +1,5 @@
 """Builds the failure report and the replay file for a test whose simulation failed."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import time

@@ -1,7 +1,5 @@
 """Records the ledger: the list of all task processes that the simulated hosts have really started."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 The agent's own conclusion is not used, so that a wrong one shows as a broken promise.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from mesos_actor.protocol.messages.base import Message

@@ -1,7 +1,5 @@
 """Assembles the record of one simulated cluster for the judge, from its processes, requests and faults."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US

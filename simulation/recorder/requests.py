@@ -4,8 +4,6 @@ confirmed them.
 So the judge sees a job however it has come: by a step of a workload, from a test's own client, or from a cron job.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

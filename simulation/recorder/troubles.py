@@ -1,7 +1,5 @@
 """Records the faults (troubles) around a simulated cluster, whether a fault plan has caused them or a test by hand."""
 
-from __future__ import annotations
-
 import math
 from itertools import combinations, starmap
 

@@ -1,7 +1,5 @@
 """Reads the calls of users' actors, and their results, from the frames in a trace."""
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Iterator
 from typing import NamedTuple

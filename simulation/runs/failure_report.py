@@ -1,8 +1,6 @@
 """The report of a failing run: the violation, the faults, and the events of the affected task, offer or agent; as text,
 or as a sequence diagram in Mermaid or SVG."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
@@ -22,6 +20,7 @@ from mesos_actor.simulation.world.faults import AnyFault, Counted
 from mesos_actor.simulation.world.schedule import START_US
 from mesos_actor.simulation.world.trace import HUMBLE, OFTEN, Event
 from mesos_actor.simulation.world.world import World
+lazy from mesos_actor.simulation.runs.actor_calls import CallReader
 
 MAX_LINES = 8
 """The most events that a report shows. With the other limits, a report fits one screen."""
@@ -110,8 +109,6 @@ def concerning(world: World, text: str) -> list[Told]:
 
 
 def _calls_of_actors(world: World, frames: Iterable[Event], about: Sequence[str]) -> Iterable[Told]:
-    from mesos_actor.simulation.runs.actor_calls import CallReader
-
     reader = CallReader()
     for event in frames:
         assert isinstance(event.message, LaneFrame)

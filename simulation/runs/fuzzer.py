@@ -1,7 +1,5 @@
 """The fuzzer: generates a trial for each seed, runs and checks it, collects coverage, and shrinks failures."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import multiprocessing
 import os

@@ -4,8 +4,6 @@ Only lines inside functions count, since importing a module runs all the others.
 runs.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Replay files: a failing run as JSON that a person can read and a program can play again."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

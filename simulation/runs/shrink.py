@@ -8,12 +8,10 @@ remaining ones: similar faults elsewhere, or simpler faults on the same hosts. I
 because removing many faults step by step takes many runs.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -40,7 +38,6 @@ from mesos_actor.simulation.world.faults import (
 )
 from mesos_actor.simulation.world.schedule import START_US
 
-T = TypeVar("T")
 MAX_RUNS = 600
 """Maximum runs per shrink. After that, the smallest trial so far is returned."""
 LIMIT_S = 120.0
@@ -310,7 +307,7 @@ def moved(rng: random.Random, fault: AnyFault, bad_us: int) -> AnyFault:
     return replace(fault, **changes)
 
 
-def minimize(items: Sequence[T], attempt: Callable[[Sequence[T]], bool]) -> list[T]:
+def minimize[T](items: Sequence[T], attempt: Callable[[Sequence[T]], bool]) -> list[T]:
     """Return a minimal subsequence of `items` for which `attempt` is true, by delta debugging: no single item can be
     removed. Assumes that `attempt(items)` is true."""
     kept = list(items)

@@ -2,8 +2,6 @@
 timeline of the tasks.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections import Counter

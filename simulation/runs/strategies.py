@@ -4,8 +4,6 @@ A plan is drawn as some kinds of fault and a seed, from which cluster/nemesis.py
 `pytest --sim-replay FILE` both strategies return only the file's values.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Callable, Sequence

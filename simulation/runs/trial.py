@@ -4,8 +4,6 @@ In the first phase faults are injected and invariants are checked. Then faults e
 bounded virtual time (as in TigerBeetle's VOPR: safety, then liveness). After each phase the judge reads the ledger.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

@@ -1,7 +1,5 @@
 """Reads a job log's CSV by the names in its header, as a query or a spreadsheet has written it."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Turns the tasks in a cluster's history back into the jobs that were submitted."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

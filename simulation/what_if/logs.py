@@ -3,8 +3,6 @@
 SWF: Chapin et al., "Benchmarks and Standards for the Evaluation of Parallel Job Schedulers" (JSSPP 1999).
 """
 
-from __future__ import annotations
-
 import gzip
 import math
 import re

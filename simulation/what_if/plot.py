@@ -4,8 +4,6 @@ the jobs' widths.
 The SVG is written directly, because a plain installation has no plotting library.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from html import escape
@@ -31,7 +29,7 @@ BINS = 440
 MAX_TICKS = 5
 """The most ticks on a vertical axis. The time axis has up to three times as many."""
 
-Layers = dict[str, list[float]]
+type Layers = dict[str, list[float]]
 """Class of width -> a mean value for each interval of time."""
 
 

@@ -3,8 +3,6 @@
 The replay acts only as users and an operator can: by messages and settings. The cluster never learns a run time.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple

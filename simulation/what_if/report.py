@@ -1,7 +1,5 @@
 """The statistics of a job log's replay: the cluster's utilization, and the waiting times by width, user and role."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Sequence

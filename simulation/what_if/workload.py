@@ -1,7 +1,5 @@
 """The jobs that are replayed, the hosts that they run on, and the counts of a log's odd records."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Sequence

@@ -1,8 +1,6 @@
 """An agent's simulated ports `disk`, `volumes`, `checks`, `templates` and `exec`. Free space depends on the fault
 plan and on what containers have written; the directories of volumes survive every crash."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
@@ -43,8 +41,9 @@ from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.protocol.ports import Outlet
 from mesos_actor.simulation.world.checkpoints import FakeCheckpoints
 from mesos_actor.simulation.world.http import AnsweringPort
+lazy from mesos_actor.isolation.pipeline.template_process import render
 
-Probes = Callable[[StartCheck], bool | None]
+type Probes = Callable[[StartCheck], bool | None]
 """Decides whether a probe passes now. None: the task does not answer."""
 LOW_BYTES = 1 << 30
 """The free space below which a simulated disk counts as low."""
@@ -282,8 +281,6 @@ class FakeTemplates(AnsweringPort):
         self._files = files
 
     def answers(self, message: Message) -> Iterator[Message]:
-        from mesos_actor.isolation.pipeline.template_process import render
-
         if isinstance(message, RenderTemplates):
             name = message.launch.container_id
             templates = message.launch.command.templates

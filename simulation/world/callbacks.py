@@ -3,8 +3,6 @@
 The trace cannot tell that: a driver drops duplicates and stale updates, and makes some updates itself.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial

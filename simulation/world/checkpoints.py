@@ -2,8 +2,6 @@
 its end.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 
@@ -12,7 +10,7 @@ from mesos_actor.protocol.messages.checkpoints import ROLE, LinkFolders
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.operations import VolumeDirectory
 
-Contents = dict[tuple[str, str], float]
+type Contents = dict[tuple[str, str], float]
 """A job's id and a task's id -> up to which true time, in microseconds, the folder has what that task has written."""
 
 

@@ -1,7 +1,5 @@
 """A model of how commands behave in the simulator, where no program really runs."""
 
-from __future__ import annotations
-
 import random
 import re
 import shlex

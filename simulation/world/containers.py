@@ -4,8 +4,6 @@
 ports of the restarted agent, and they recover the containers, whether still running or ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from functools import partial

@@ -7,8 +7,6 @@ the start of the simulation. A duration of `None` means until `calm`; for a cras
 All times are whole microseconds of true (virtual) time. Hosts have their names in the world: `master0`, `agent1`, ….
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -9,8 +9,6 @@ simulation are no part of it, and are not guarded.
 Three things pass: a function that the test has mocked, a library's look at a clock, and all inside `unguarded`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

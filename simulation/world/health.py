@@ -1,16 +1,12 @@
 """The health of a simulated machine, which the agent's real port `health` checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.isolation.health.port import HealthCheck, HealthPort, Meter
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.health import GPU_INTERVAL_US, GpusCounted, GpusMeasured
-
-T = TypeVar("T")
 
 RUN_US = 1_000_000
 """How long the health check takes, unless it hangs."""
@@ -78,7 +74,7 @@ class FakeHealth(HealthPort):
         meters = [] if machine.readings is None else [meter]
         super().__init__(self._soon, check if machine.has_check else None, (), count_gpus, meters)
 
-    def _soon(self, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def _soon[T](self, work: Callable[[], T], then: Callable[[T], None]) -> None:
         result = work()
         self._outlet.call_later(COUNT_US, lambda: then(result))
 

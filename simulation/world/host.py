@@ -1,7 +1,5 @@
 """A simulated host: a machine with a process that can exit and restart."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any, Protocol
@@ -25,7 +23,7 @@ NEVER_US = 1 << 62
 """A time that no run reaches, until which a hung process is paused."""
 RESERVE = 30
 """The number of syncs that still succeed on a full disk. Small enough that some plans exhaust the reserve."""
-PortFactory = Callable[[], Port]
+type PortFactory = Callable[[], Port]
 
 
 # One process's view of a simulated replica's directory. A sync takes time, and may fail or crash the host.

@@ -1,7 +1,5 @@
 """The simulated ports of an agent that serves HTTP: `http`, `host`, `files` and `libprocess`."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The simulation kernel, shared by all hosts: virtual time, the network, the fault plan and the trace."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sized
 
 import msgspec

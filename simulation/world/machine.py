@@ -1,7 +1,5 @@
 """The machine of a simulated host: the clock, disk and files that outlive its processes."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Iterable
@@ -16,7 +14,7 @@ from mesos_actor.simulation.world.faults import DISK, Fate, Slow
 from mesos_actor.simulation.world.kernel import Kernel
 from mesos_actor.simulation.world.plan import FAILED, NORMAL
 
-Rows = dict[tuple[str, str], bytes]
+type Rows = dict[tuple[str, str], bytes]
 Batch = dict[tuple[str, str], bytes | None]
 
 

@@ -18,8 +18,6 @@ behave like ZeroMQ over TCP:
   it as out of order.
 """
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Callable, Container

@@ -20,12 +20,9 @@ Keys count from 0 per link and per disk, not by time or across the run. Removing
 a failing plan can be shrunk one fault at a time. `faults()` returns the faults as a list.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -51,8 +48,6 @@ from mesos_actor.simulation.world.faults import (
     key_of,
     place_of,
 )
-
-F = TypeVar("F", bound=AnyFault)
 
 NORMAL: Fate = (0,)
 """The fate of a message that arrives once, without extra delay."""
@@ -280,7 +275,7 @@ class Plan:
         return self.words.get(key, "")
 
 
-def with_hosts(fault: F, rename: Callable[[str], str]) -> F:
+def with_hosts[F: AnyFault](fault: F, rename: Callable[[str], str]) -> F:
     """Return the fault with `rename(name)` for each host that it names."""
     names = {field: rename(getattr(fault, field)) for field in HOST_FIELDS if hasattr(fault, field)}
     return msgspec.structs.replace(fault, **names)

@@ -1,7 +1,5 @@
 """One simulated process: the same ActorSystem as under the real runtime, on virtual time."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

@@ -7,8 +7,6 @@ An image's name says how its pull goes, as `sim-task` says it for a command. Any
     sim-pull:90-damaged     in the end, a digest proves wrong
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

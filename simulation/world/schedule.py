@@ -1,7 +1,5 @@
 """The simulator's event queue and virtual clock: a heap of scheduled calls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heapify, heappush
 from typing import Any

@@ -1,7 +1,5 @@
 """The trace of a simulation: every event, numbered, with a digest of all of them, and the log lines of its hosts."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Mapping, Sequence, Sized

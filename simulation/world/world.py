@@ -9,8 +9,6 @@ A run is determined by its setup, seed and plan; equal values of `world.digest` 
 string hashes, the real clock or sockets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from heapq import heappop
 from typing import Any

@@ -1,9 +1,5 @@
 """An agent alone, and the messages that masters, executors and the containerizer send it."""
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -64,7 +60,6 @@ WHO = FrameworkInfo("fw")
 RUNNER = ExecutorInfo(ExecutorId("e"), Command(("run",)))
 DAY_MS = 86_400_000
 """The ping timeout of a test that lets minutes pass without a ping."""
-M = TypeVar("M", bound=Message)
 
 
 def answer_syncs(agent: Agent, ctx: Context) -> None:
@@ -157,7 +152,7 @@ def run(*tasks: Task, term: int = 3) -> RunTasks:
     return RunTasks(Term(term), F, WHO, Role("*"), tasks)
 
 
-def only(kind: type[M], messages: list[Message]) -> M:
+def only[M: Message](kind: type[M], messages: list[Message]) -> M:
     found = [m for m in messages if isinstance(m, kind)]
     assert len(found) == 1, messages
     return found[0]

@@ -1,16 +1,15 @@
 """The base of the benches for drivers, whose tests compare the effects of single events."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 
+from mesos_actor.actors.actor import ActorLike
 from mesos_actor.protocol.ids import Address, node_of
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.simulation.harness.base import A, Harness
+from mesos_actor.simulation.harness.base import Harness
 
 
-class EffectsBench(Harness[A]):
+class EffectsBench[A: ActorLike](Harness[A]):
     """Each call returns the effects of that one event. A timer fires on demand, and no time passes."""
 
     peer: Address

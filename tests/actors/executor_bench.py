@@ -1,7 +1,5 @@
 """An executor's driver alone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

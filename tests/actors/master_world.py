@@ -4,12 +4,10 @@ What the master sends to anybody else lands in `inbox`, by address. After every 
 other and with what the scheduler core believes.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from mesos_actor.actors.master import Master
 from mesos_actor.actors.master_parts.scheduling import SchedulerCore
@@ -48,7 +46,6 @@ from mesos_actor.simulation.harness.base import Harness
 from mesos_actor.simulation.harness.daemons import MasterHarness
 from mesos_actor.simulation.harness.one_disk_registry import OneDiskRegistry
 
-M = TypeVar("M", bound=Message)
 MASTER, REGISTRY = local("master"), local("registry")
 ONE = Resources.parse("cpus:1;mem:128")
 FOUR = Resources.parse("cpus:4;mem:4096")
@@ -94,13 +91,13 @@ class World(MasterHarness):
     def advance(self, ms: int) -> None:
         self.wait(ms / 1_000)
 
-    def take(self, where: Address | str, kind: type[M]) -> list[M]:
+    def take[M: Message](self, where: Address | str, kind: type[M]) -> list[M]:
         """The messages of this kind sent to `where`; the others sent there are dropped."""
         found = [message for message in self.inbox[Address(where)] if isinstance(message, kind)]
         self.inbox[Address(where)] = []
         return found
 
-    def one(self, where: Address | str, kind: type[M]) -> M:
+    def one[M: Message](self, where: Address | str, kind: type[M]) -> M:
         found = self.take(where, kind)
         assert len(found) == 1, found
         return found[0]

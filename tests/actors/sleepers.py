@@ -1,7 +1,5 @@
 """Two versions of an executor whose tasks sleep, and a framework that launches them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

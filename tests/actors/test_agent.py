@@ -1,7 +1,5 @@
 """The agent, handler by handler: what it keeps, what it sends, and in which order."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

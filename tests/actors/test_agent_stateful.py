@@ -5,8 +5,6 @@ its link, and a disk that keeps what was persisted. A crash comes before a handl
 kept, or after some of its messages left.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A callback that would never run is refused with its right name; helpers are not."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

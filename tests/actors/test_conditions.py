@@ -1,7 +1,5 @@
 """What is wrong with an agent reaches its master, and keeps work away from it."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from mesos_actor.actors.conditions import bounded, lasting

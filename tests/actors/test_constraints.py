@@ -1,7 +1,5 @@
 """Constraints: read, printed, met and not met."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """The driver of custom executors, one event at a time, and its laws under any order of events."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

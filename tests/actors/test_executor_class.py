@@ -1,7 +1,5 @@
 """The life of a `PythonExecutor` in the simulator: blocking work, kills, failures, new code, and its share."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Sequence

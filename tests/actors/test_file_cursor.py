@@ -1,7 +1,5 @@
 """A cursor accounts for every byte of a file that grows, is rotated or is truncated."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,8 +1,6 @@
 """Laws of the framework's driver under any order of events: it never raises, never acknowledges what it has not kept,
 calls back one at a time, and sends only what a callback or the protocol asked for."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any

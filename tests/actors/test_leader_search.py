@@ -1,7 +1,5 @@
 """Which master is asked next, and how soon."""
 
-from __future__ import annotations
-
 import random
 
 from mesos_actor.actors.leader_search import LeaderSearch

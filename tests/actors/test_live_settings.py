@@ -1,7 +1,5 @@
 """A running master or agent keeps no trace of a setting that was changed."""
 
-from __future__ import annotations
-
 import gc
 from types import FunctionType, ModuleType
 

@@ -1,7 +1,5 @@
 """Master and agent find out about requests that never arrived: what each asks, and what the other answers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ After every turn the world compares the master's tables with each other and with
 (tests/actors/master_world.py), so these tests state only who does what.
 """
 
-from __future__ import annotations
-
 import hypothesis.strategies as st
 import pytest
 from hypothesis import given, settings

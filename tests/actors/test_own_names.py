@@ -1,7 +1,5 @@
 """An author's own attribute is kept or refused, and never replaced or misread by the library."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """What the master says in the transcripts is what it says. `REWRITE=1 pytest tests/actors/test_transcripts.py` writes
 them anew, for a person to read the difference."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

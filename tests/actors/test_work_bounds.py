@@ -5,8 +5,6 @@ Work is counted, not timed, so that a busy machine changes nothing: every call, 
 texts that stand for ids are compared by Python code, so that a search in a long tuple counts as what it is.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 from collections.abc import Callable

@@ -9,8 +9,6 @@ A line with `>` is told to the master by that party; indented lines are what it 
 cluster, `m` the master in its present term. After etcd's raft/testdata.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import typing

@@ -1,7 +1,5 @@
 """Attacks for `slowdown.py` by clients that subscribe as frameworks and then send expensive requests, or nothing."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

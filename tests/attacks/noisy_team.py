@@ -6,8 +6,6 @@ Prints, for each flood, the median time of the command and of its task alone, an
 cluster just before. The flooding client runs on the same host at the lowest priority. Needs root or user namespaces.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import io

@@ -7,8 +7,6 @@
 With `--landlock` it first enters a Landlock domain, which no file in /proc shows.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -11,8 +11,6 @@ An attack is a function in `ATTACKS`, called in a process of its own that is kil
 runs with the lowest priority: a real attacker has processors of its own, and only the cost to the masters matters.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

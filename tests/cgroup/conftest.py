@@ -4,29 +4,23 @@ Nothing here runs on a host: these tests fork bombs, fill memory and hand parts 
 shell scripts, because a Python takes seconds to start in the emulated machine.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
 
 import pytest
 
-if TYPE_CHECKING:
-    from mesos_actor.isolation.cgroups.cgroup import Cgroup
-    from mesos_actor.isolation.cgroups.events import CgroupEvents
-    from mesos_actor.isolation.cgroups.files import CgroupUsage
-    from mesos_actor.isolation.cgroups.tree import CgroupTree
+lazy from mesos_actor.isolation.cgroups.cgroup import Cgroup
+lazy from mesos_actor.isolation.cgroups.events import CgroupEvents
+lazy from mesos_actor.isolation.cgroups.files import CgroupUsage
+lazy from mesos_actor.isolation.cgroups.tree import CgroupTree
 
 IN_VM = os.environ.get("MESOS_ACTOR_IN_VM") == "1"
 PATIENCE_S = 200.0
 """How long what must happen may take: the machine is emulated, and its host may be busy."""
-
-T = TypeVar("T")
 
 
 @pytest.fixture(autouse=True)
@@ -90,7 +84,7 @@ def events(_only_in_the_machine: None) -> Iterator[CgroupEvents]:
     watcher.close()
 
 
-def until(condition: Callable[[], T], what: str) -> T:
+def until[T](condition: Callable[[], T], what: str) -> T:
     """Look until it is so. For what the kernel notifies nobody of."""
     end = time.monotonic() + PATIENCE_S
     while True:
@@ -101,7 +95,7 @@ def until(condition: Callable[[], T], what: str) -> T:
         time.sleep(0.02)
 
 
-def wait_for(watcher: CgroupEvents, kind: type[T], container_id: str, seen: list[object] | None = None) -> T:
+def wait_for[T](watcher: CgroupEvents, kind: type[T], container_id: str, seen: list[object] | None = None) -> T:
     """The next event of this kind and container; whatever comes before it goes to `seen`."""
     end = time.monotonic() + PATIENCE_S
     heard: list[object] = [] if seen is None else seen

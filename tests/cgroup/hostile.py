@@ -5,8 +5,6 @@ what it got.
 """
 
 # ruff: noqa: PTH103, PTH110, PTH116, PTH208, SIM115
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

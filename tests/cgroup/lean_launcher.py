@@ -5,8 +5,6 @@ JSON with the pid or the error's text; {wait} by a line with the exit code, nega
 sends TERM as the launcher.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

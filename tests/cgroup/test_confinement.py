@@ -1,7 +1,5 @@
 """Confined programs on a real kernel: what they see, how they end, and what they try in vain."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
@@ -12,7 +10,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgpack
 import pytest
@@ -22,8 +20,7 @@ from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.confinement.id_mapping import User
 from mesos_actor.isolation.confinement.plan import Confinement, Volume, fields_of
 
-if TYPE_CHECKING:
-    Kit = Any
+type Kit = Any
 
 pytestmark = pytest.mark.cgroup
 ROOT = Path(__file__).resolve().parents[2]

@@ -1,7 +1,5 @@
 """The linux containerizer on a real kernel: the common promises in which cgroups take part, then what only they can."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -9,7 +7,7 @@ import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -51,8 +49,7 @@ from tests.isolation.conformance import (  # noqa: F401 - the tests themselves
 from tests.isolation.exec_sessions.port_bench import RunningTask, check_detached_process
 from tests.isolation.memory_programs import PROGRAMS, check_peak
 
-if TYPE_CHECKING:
-    Kit = Any
+type Kit = Any
 
 pytestmark = pytest.mark.cgroup
 

@@ -3,8 +3,6 @@
 The machine has no systemd, so the tests make the units' cgroups as systemd would.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

@@ -1,10 +1,8 @@
 """A cgroup's device filter on a real kernel: what it forbids fails, for root too."""
 
-from __future__ import annotations
-
 import os
 import subprocess
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -12,8 +10,7 @@ from mesos_actor.isolation.cgroups.cgroup import CgroupError
 from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule, attach
 
-if TYPE_CHECKING:
-    Run = Any
+type Run = Any
 
 # The forked children take no lock that another thread could hold.
 pytestmark = [pytest.mark.cgroup, pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")]

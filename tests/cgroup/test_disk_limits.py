@@ -1,7 +1,5 @@
 """Tasks that fill their disk, on a real kernel: counted by the project quotas of an ext4."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

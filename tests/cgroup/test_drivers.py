@@ -1,7 +1,5 @@
 """A driver's mounts and hooks on a real kernel."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

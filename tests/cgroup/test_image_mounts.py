@@ -1,7 +1,5 @@
 """Images on a real kernel: overlayfs shows what the copy shows."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A container's cgroup from its making to its end, whatever its processes do; and the tree around it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -11,7 +9,7 @@ import time
 import traceback
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -21,9 +19,8 @@ from mesos_actor.isolation.cgroups.host import SELF, find
 from mesos_actor.isolation.cgroups.limits import Limits, writes_of
 from mesos_actor.isolation.cgroups.tree import CgroupTree, Unusable, make_tree
 
-if TYPE_CHECKING:
-    Kit = Any
-    Run = Any
+type Kit = Any
+type Run = Any
 
 # The forked children take no lock that another thread could hold.
 pytestmark = [pytest.mark.cgroup, pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")]

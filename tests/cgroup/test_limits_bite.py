@@ -1,12 +1,10 @@
 """Limits hold: each is written, run into, and seen in what the kernel counts."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -16,9 +14,8 @@ from mesos_actor.isolation.cgroups.limits import DeviceLimit, Limits, Write, wri
 from mesos_actor.isolation.cgroups.tree import CgroupTree
 from mesos_actor.protocol.messages.values import HugePages
 
-if TYPE_CHECKING:
-    Kit = Any
-    Run = Any
+type Kit = Any
+type Run = Any
 
 pytestmark = pytest.mark.cgroup
 MIB = 1 << 20

@@ -1,7 +1,5 @@
 """Containers of network `bridge`, by the whole linux containerizer on a real kernel: who reaches whom, what is left."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

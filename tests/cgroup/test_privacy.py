@@ -1,7 +1,5 @@
 """Private launches in cgroups, as a production agent makes them."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

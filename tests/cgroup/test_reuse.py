@@ -1,7 +1,5 @@
 """Tasks in reused containers, with real limits."""
 
-from __future__ import annotations
-
 import os
 import signal
 import tempfile

@@ -1,7 +1,5 @@
 """A service with a sidecar and checks on a bridge, under real cgroups. Only `scripts/test --isolation` runs it."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

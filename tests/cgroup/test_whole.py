@@ -1,7 +1,5 @@
 """A cluster of real processes with cgroups: from the command line to the kernel and back."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -5,8 +5,6 @@
 The hosts share the Python environment and one working directory, as the adapters' pages ask.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

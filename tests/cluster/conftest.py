@@ -1,7 +1,5 @@
 """Fixtures: a cluster for one test, and one that the tests of a worker share when they do it no harm."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -4,8 +4,6 @@ python -m tests.cluster.gangs [--times 100]     kills, drains and preemptions of
 python -m tests.cluster.gangs --torch PYTHON    examples/training ends with the same weights after a preemption
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -1,7 +1,5 @@
 """Runs the command line in the test's own process: importing it takes 0.3 s, and most commands take 0.02 s."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """A blocking libprocess peer. As a program, a native executor that runs one task until it is shut down."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """A real ext4 in a file, which can lose its power. Needs root, a loop device and mkfs.ext4."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Puts a test in the chair of an invited member of a team, as docs/operate/production.md sets one up."""
 
-from __future__ import annotations
-
 import functools
 import os
 import subprocess

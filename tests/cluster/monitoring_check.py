@@ -1,7 +1,5 @@
 """Run by scripts/checks/monitoring: scrapes a real cluster with Prometheus, and receives its traces with otel-tui."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import json

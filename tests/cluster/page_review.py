@@ -6,8 +6,6 @@ It answers a newcomer's ten questions by clicks alone, saves a screenshot of eac
 and checks each with axe-core and for faults of layout. The exit status is 1 if anything fails.
 """
 
-from __future__ import annotations
-
 import itertools
 import shutil
 import sys

@@ -5,8 +5,6 @@
 Three masters and five agents are real. 240 further agents are emulated, so that the picture of hosts has a shape.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """Runs a member's batch on a pool of Debian's Slurm, and on one of moto's EC2 whose instances run real agents."""
 
-from __future__ import annotations
-
 import argparse
 import base64
 import json

@@ -9,8 +9,6 @@ host was drained. Then examples/ingress.toml serves her web service through a ro
 `nobody`, who must be able to run that Jupyter.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

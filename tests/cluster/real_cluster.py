@@ -1,7 +1,5 @@
 """A `LocalCluster` that tests ask by the commands a person types."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -10,7 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from mesos_actor.apps.resident.front import OFF_VARIABLE, SERVED
 from mesos_actor.isolation.launcher.process_tree import stat_of
@@ -40,10 +38,8 @@ H2_PORTS = range(FIRST_PORT + 20, FIRST_PORT + 40)
 ISOLATION = possible_here()
 """cgroups where this host can; else these tests ask for process isolation, and pytest's header says so."""
 
-T = TypeVar("T")
 
-
-def until(condition: Callable[[], T], what: str, limit_s: float = LIMIT_S) -> T:
+def until[T](condition: Callable[[], T], what: str, limit_s: float = LIMIT_S) -> T:
     """The first true value of `condition`. Fails, naming `what` and the last value, when there is none in time."""
     began_s = time.monotonic()
     while not (value := condition()):

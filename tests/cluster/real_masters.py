@@ -1,7 +1,5 @@
 """Clusters of several real masters: each one killed, stopped and started again, and asked by itself."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from pathlib import Path

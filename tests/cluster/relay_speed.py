@@ -9,8 +9,6 @@ third laptop runs `mesos-actor status` again and again: first on the idle cluste
 With --forward, it compares that output with as many bytes through `mesos-actor forward`, down and up, on each route.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import statistics

@@ -5,8 +5,6 @@ number N is 10.77.0.N and fd77::N. The switch has a network of its own too, so t
 these namespaces lives as long as a pipe from this process, so nothing is left behind, however this process ends.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Imitates the part of EC2's instance metadata (IMDSv2) that has spot notices."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import threading

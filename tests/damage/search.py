@@ -4,8 +4,6 @@ Each trial flips a bit, truncates a file, zeroes a sector or makes an append fai
 would. The result must be the data that was written, or an error that names a file. Otherwise the exit status is 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

@@ -2,8 +2,6 @@
 would. `damaged` harms one file of it at a time, `refused` lets the disk take no more at a random moment; both say what
 became of that."""
 
-from __future__ import annotations
-
 import os
 import random
 import resource

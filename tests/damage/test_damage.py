@@ -1,8 +1,6 @@
 """Whatever is damaged of what a process keeps is refused with the file's name, or does not matter; and so is what the
 disk does not take."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Both containerizers, with an image from the registry."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

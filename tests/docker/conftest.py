@@ -1,7 +1,5 @@
 """These tests start a real Docker Engine: `scripts/with-docker python -m pytest tests/docker`."""
 
-from __future__ import annotations
-
 import gc
 import os
 from collections.abc import Iterator

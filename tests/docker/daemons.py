@@ -1,7 +1,5 @@
 """A real Docker Engine and a real registry, in the namespaces of scripts/with-docker."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -3,8 +3,6 @@
 Like a real engine, that listens on a Unix socket, for which the package `docker` has a transport of its own.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 import threading

@@ -1,7 +1,5 @@
 """What a task of the type `docker` can rely on, with Docker Engine and with the built-in containers alike."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

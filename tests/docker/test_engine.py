@@ -1,7 +1,5 @@
 """What only Docker Engine can do to a task: stop it, die beneath it, and come back."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ All first attempts need longer than the test lasts. They exit with a chosen stat
 peer has ended, like a script that goes on after its `srun`. So only a later attempt may finish the work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -8,8 +8,6 @@ must not change, a master's memory must stay below 200 MB, and a well-behaved cl
 exit status is 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

@@ -3,8 +3,6 @@
 They are built from plain maps and lists, so they can hold values that our own classes would reject.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict, deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A small cluster at work, into whose mailboxes anything may be put; and what must be true of it afterwards."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

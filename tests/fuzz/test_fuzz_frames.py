@@ -1,7 +1,5 @@
 """Any bytes on any link of a cluster at work, and its own frames with bytes changed: nobody fails, and work goes on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

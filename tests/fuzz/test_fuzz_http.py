@@ -3,8 +3,6 @@
 The simulator raises when an actor does. `FUZZ_EXAMPLES=300` tries more requests for each endpoint and call.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any
 from urllib.parse import urlencode

@@ -1,7 +1,5 @@
 """Any message, from anybody, to any mailbox: nobody fails, the tables agree, and the cluster still does its work."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Whatever one team's frameworks send, while processes crash: the invariants hold, and all tasks are counted."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 

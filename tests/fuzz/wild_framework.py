@@ -1,7 +1,5 @@
 """A framework of the team `lab` that sends random messages. Most are valid, so they get past the validation."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

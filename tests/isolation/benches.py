@@ -1,7 +1,5 @@
 """Benches: a containerizer with a pretended agent, once with real processes, once under virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import heapq
@@ -13,7 +11,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from mesos_actor.isolation.launcher.adoption import REAPED_WITHIN_S, wait_status
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
@@ -30,7 +28,6 @@ from tests.patience import PATIENCE_S
 
 AGENT = Address("/agent")
 FRAMEWORK = FrameworkId("c1-0001")
-M = TypeVar("M", bound=Message)
 DEADLINE_S = PATIENCE_S
 """How long what must happen may take; the emulated machine is slow."""
 LOOK_AGAIN_S = 0.002 if os.environ.get("MESOS_ACTOR_IN_VM") != "1" else 0.04
@@ -85,7 +82,7 @@ class Inbox:
     def log(self, event: str, level: str = "info", **fields: Any) -> None:
         self.logged.append((event, fields))
 
-    def take(self, kind: type[M], container_id: str | None) -> M | None:
+    def take[M: Message](self, kind: type[M], container_id: str | None) -> M | None:
         """The first message of that kind, about that container if one is given, taken out."""
         for message in self.messages:
             if isinstance(message, kind) and container_id in (None, getattr(message, "container_id", None)):
@@ -101,7 +98,7 @@ class Bench(Protocol):
     commands: dict[str, Command]
 
     def send(self, *messages: Message) -> None: ...
-    def expect(self, kind: type[M], container_id: str | None = None) -> M: ...
+    def expect[M: Message](self, kind: type[M], container_id: str | None = None) -> M: ...
     def restart_agent(self) -> None: ...
 
 
@@ -146,7 +143,7 @@ class RealBench:
 
         self.do(hand_over)
 
-    def expect(self, kind: type[M], container_id: str | None = None) -> M:
+    def expect[M: Message](self, kind: type[M], container_id: str | None = None) -> M:
         found: list[M] = []
 
         def is_there() -> bool:
@@ -292,7 +289,7 @@ class FakeBench:
         if not timer.cancelled:
             fn()
 
-    def expect(self, kind: type[M], container_id: str | None = None) -> M:
+    def expect[M: Message](self, kind: type[M], container_id: str | None = None) -> M:
         end_us = self._now_us + 200_000_000
         while (message := self.inbox.take(kind, container_id)) is None:
             assert self._heap and self._now_us < end_us, f"no {kind.__name__}; got {self.inbox.messages}"

@@ -1,7 +1,5 @@
 """Launches with a checkpoint folder, as an agent makes them."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.isolation.disk.merging import link_folders

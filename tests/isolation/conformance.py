@@ -4,10 +4,8 @@ A test module imports everything from here and gives a fixture `bench`: test_con
 `linux` is `process` with isolators, so tests/cgroup/test_containers.py runs only the tests in which these take part.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -34,8 +32,7 @@ from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMap
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.container_ids import own_id
 
-if TYPE_CHECKING:
-    Bench = Any
+type Bench = Any
 
 TRUE, FALSE, SLEEP = Command(("true",)), Command(("false",)), Command(("sleep", "100"))
 A, B = own_id("a"), own_id("b")

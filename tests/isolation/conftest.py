@@ -1,7 +1,5 @@
 """Benches as fixtures."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

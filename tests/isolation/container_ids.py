@@ -1,7 +1,5 @@
 """Ids for containers that have real processes."""
 
-from __future__ import annotations
-
 import os
 
 from mesos_actor.protocol.ids import ContainerId

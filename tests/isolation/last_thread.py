@@ -4,8 +4,6 @@
 calling pthread_exit(3) in `main`, and any program with threads can pass through that state when it is killed.
 """
 
-from __future__ import annotations
-
 import sys
 
 _PROGRAM = """

@@ -1,7 +1,5 @@
 """Programs that hold a known amount of memory in different ways, beside files that must not count."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,

@@ -1,7 +1,5 @@
 """Several containerizers as one: who gets what, who answers, what nobody knows."""
 
-from __future__ import annotations
-
 from importlib import metadata
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A curve lasts as long as its task's logs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

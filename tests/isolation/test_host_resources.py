@@ -1,7 +1,5 @@
 """What an agent offers when nobody says: Mesos' rules, with every measured value passed in."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

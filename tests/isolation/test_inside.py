@@ -1,7 +1,5 @@
 """Whatever a path says and whatever links it meets, nothing outside the directory is opened, made or changed."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

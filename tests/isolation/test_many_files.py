@@ -1,7 +1,5 @@
 """Many files cost in proportion to their number."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest import mock

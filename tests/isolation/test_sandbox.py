@@ -1,7 +1,5 @@
 """Sandbox files are read and deleted, and no path leads out of a sandbox."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

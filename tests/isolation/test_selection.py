@@ -1,7 +1,5 @@
 """Which isolation an agent gets, and what it is told where it gets none."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import pytest

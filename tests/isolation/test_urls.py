@@ -1,7 +1,5 @@
 """Opening URLs, against a real server on loopback that also plays the proxy."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Sample access rules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.access import Access

@@ -1,7 +1,5 @@
 """What the access table allows."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

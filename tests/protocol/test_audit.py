@@ -1,7 +1,5 @@
 """The texts and limits of the audit log."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol import audit

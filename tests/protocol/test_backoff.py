@@ -1,7 +1,5 @@
 """Waits double from the first to the longest."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.backoff import Backoff, Repeats
 
 SECOND = 1_000_000

@@ -1,7 +1,5 @@
 """A curve stays small, keeps its peaks, and knows when its task last did anything."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The estimate of decoded memory, compared with what Python allocates."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Callable
 from functools import partial

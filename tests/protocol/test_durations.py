@@ -1,7 +1,5 @@
 """Durations and sizes are spelled alike wherever they are read."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """One principal can neither fill nor flush a table that it shares with others."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import given, settings

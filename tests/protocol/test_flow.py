@@ -1,7 +1,5 @@
 """Downloads that share a flow, over a model of a link with a rate and a delay."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

@@ -1,7 +1,5 @@
 """Every id that the product makes can be pasted into a shell as it is."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

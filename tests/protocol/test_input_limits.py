@@ -1,7 +1,5 @@
 """Each way in refuses an endless, huge or deep input in words, before it has expanded that input."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from functools import reduce

@@ -1,7 +1,5 @@
 """A directory that was copied is told from one that was moved, renamed or restored."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.location import copied, known

@@ -1,7 +1,5 @@
 """What goes when a disk fills. Sandboxes are listed oldest first, and those named `result…` are unfetched."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

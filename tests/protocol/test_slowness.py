@@ -1,7 +1,5 @@
 """Who is slow, compared with the others."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.messages.timings import Timings

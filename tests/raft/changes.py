@@ -1,7 +1,5 @@
 """Masters that are added and removed: among replicas that tests drive, and in a simulated cluster under faults."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import replace
 from typing import Any

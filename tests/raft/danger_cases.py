@@ -1,7 +1,5 @@
 """Directed cases of Raft's dangers. They must pass as the code is, and fail with a planted bug."""
 
-from __future__ import annotations
-
 import itertools
 
 from mesos_actor.protocol.ids import Term

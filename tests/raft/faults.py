@@ -4,8 +4,6 @@
 raises what does not hold: an invariant while it runs, liveness after healing, or the history that operators have seen.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """An in-memory directory with the faults that the simulator does not draw."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 
 from mesos_actor.raft.memory_files import MemoryFiles, _File

@@ -2,8 +2,6 @@
 it. A turn of a member is in the order that raft/replica.py demands; `settle` is the part of it after the early entries.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

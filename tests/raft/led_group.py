@@ -1,7 +1,5 @@
 """A group of replicas that has a leader."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.simulation.cluster.masters import SimMaster

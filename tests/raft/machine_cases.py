@@ -1,7 +1,5 @@
 """A directed case of the state machine. It must pass as the code is, and fail with a planted bug."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.ids import ClusterId, OperationId, Role, Term

@@ -1,7 +1,5 @@
 """A directed case of membership. It must pass as the code is, and fail with a planted bug."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import Term
 from mesos_actor.protocol.messages.raft import RequestVote
 from tests.raft.faulty_files import FaultyFiles

@@ -1,7 +1,5 @@
 """A registry's state and sample commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId

@@ -1,7 +1,5 @@
 """The registry with its syncs in the background: under drawn faults, and with a real thread."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

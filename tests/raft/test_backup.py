@@ -1,7 +1,5 @@
 """The registry as a file: it comes back as it went, and what is none of ours is refused by name."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Callable

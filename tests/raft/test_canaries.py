@@ -5,8 +5,6 @@ A small simulation of its own: unmodified `SyncObj`s in one process, links that 
 cut, a clock that is only moved. (raft/pysyncobj_core.py works on a private copy of the module; this is the stock one.)
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 import random

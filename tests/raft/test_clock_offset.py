@@ -1,7 +1,5 @@
 """Masters know how far their clocks are apart, and say so."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.raft.progress import APART_US, WINDOW, ClockOffset

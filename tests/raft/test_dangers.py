@@ -2,8 +2,6 @@
 corrupt what was acknowledged, L1 to L7 hold the group up. Each has a test, with the danger in its first sentence.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import subprocess

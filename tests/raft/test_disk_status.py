@@ -1,7 +1,5 @@
 """What a replica refuses while its disk is full, and when it leaves the lead to others."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """When a follower campaigns: after the silence that the operator allows a leader, or at once if told to take over."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.ids import OperationId

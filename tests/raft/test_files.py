@@ -1,7 +1,5 @@
 """What is safe is found again; what is not, may be; and a disk that has refused once is not believed again."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

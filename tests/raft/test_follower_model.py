@@ -1,7 +1,5 @@
 """A follower's log against a model of twenty lines: any messages, in any order, from leaders that Raft permits."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

@@ -1,7 +1,5 @@
 """A leader whose disk fills up leaves the lead to another master, and nobody's request fails for that."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.raft.disk_status import DiskStatus

@@ -3,8 +3,6 @@
 `tests.raft.faults.run_seed(seed)` is one run; seeds go through all sizes, links and compactions.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.ids import Role

@@ -1,8 +1,6 @@
 """Any sequence of operations, killed at any step, with any piece of what was not synced left: the log that is found is
 one that was, and not older than the last sync."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The checker of histories, against all orders of small ones."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

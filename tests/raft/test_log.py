@@ -1,7 +1,5 @@
 """What was synced is found again, whatever dies when; what is damaged is refused."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import cast

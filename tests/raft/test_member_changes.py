@@ -1,7 +1,5 @@
 """Adding and removing masters: each step, each refusal, random faults, and the two faults of pysyncobj planted."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

@@ -1,7 +1,5 @@
 """Who may speak for a master: founding, a lost disk, another list, another key, two processes, backups."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A disk is lost for good only while all others are there with everything; a disk 
 any moment in place of its successor, with all that it knew.
 """
 
-from __future__ import annotations
-
 import os
 import random
 

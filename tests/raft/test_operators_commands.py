@@ -1,7 +1,5 @@
 """What the commands do to the registry that otherwise only real clusters propose."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -4,8 +4,6 @@ A bug that nobody finds within its seeds is a hole in the proof, not a success. 
 that is known to show its bug.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """A replica at rest saves work, and behaves exactly like one that runs whole turns."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The key of a host that is gone stays, without any right, for a bounded time."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

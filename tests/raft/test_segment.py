@@ -1,7 +1,5 @@
 """Records that a segment must not be taken to hold."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

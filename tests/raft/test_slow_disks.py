@@ -1,7 +1,5 @@
 """A master whose disk is slow is named, and does not go on leading if the others are quick."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A snapshot is the exact one or none, on the disk and on its way."""
 
-from __future__ import annotations
-
 import random
 import zlib
 

@@ -1,7 +1,5 @@
 """Snapshots that are written in steps, with writes, crashes and a full disk between the steps."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The state machine: total, deterministic, the same from a snapshot, and each proposal once."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """A replica applies the commands of every release since its format began, and stops at those of a newer one."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol import releases

@@ -1,7 +1,5 @@
 """Replicas on links that keep no promise (wild.py): nothing is lost, nobody leads twice, and all agree afterwards."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.raft.group import Letter, NotSoon

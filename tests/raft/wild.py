@@ -5,8 +5,6 @@ here it does. Steps are small: a delivery, a turn, a submitted command, a power 
 `run_wild(seed)` is one run.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

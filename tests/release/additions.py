@@ -1,7 +1,5 @@
 """Finds what is new against a frozen release, and would reach that release although it cannot read it."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Collection, Iterable

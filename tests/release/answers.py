@@ -1,7 +1,5 @@
 """What the leader and the jobs' schedulers of a simulated cluster answer in JSON."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

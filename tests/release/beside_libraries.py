@@ -3,8 +3,6 @@
 python -m tests.release.beside_libraries
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

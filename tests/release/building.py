@@ -1,7 +1,5 @@
 """Builds the packages that users get, from the files that git tracks."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 python -m tests.release.packages
 """
 
-from __future__ import annotations
-
 import http.cookiejar
 import sys
 import tempfile

@@ -10,8 +10,6 @@ every member with all its traits, and may add owners, traits, and members that a
 exceptions, and additions.py has the further rules for what is added.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import pkgutil

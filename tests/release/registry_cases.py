@@ -4,8 +4,6 @@ A case is a state, a command and the state afterwards. `record` takes them from 
 for which this module is a plugin of pytest.
 """
 
-from __future__ import annotations
-
 import gzip
 import os
 import subprocess

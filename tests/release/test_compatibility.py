@@ -1,7 +1,5 @@
 """The checkout keeps the promises of docs/reference/compatibility.md to the releases whose samples are frozen."""
 
-from __future__ import annotations
-
 import tomllib
 from typing import Any, Literal, NamedTuple, get_args
 

@@ -1,7 +1,5 @@
 """`scripts/test` and `scripts/test --no-install` change nothing on the system, also as root."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Data that is too old or too new is refused unchanged, a later release opens ours, and a migration survives faults."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shutil

@@ -1,7 +1,5 @@
 """scripts/release/release-check resumes, repeats what it is told to, and names what did not pass."""
 
-from __future__ import annotations
-
 import fcntl
 import runpy
 import signal

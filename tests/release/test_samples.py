@@ -3,8 +3,6 @@
 `samples/contents.py` says how each thing came into the samples.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 

@@ -1,7 +1,5 @@
 """A ZIP archive of the source builds the whole product, although unpacking it turns links into text files."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Needs root. tests/rig/README.md describes the scenarios.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import ctypes

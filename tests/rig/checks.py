@@ -1,7 +1,5 @@
 """What is checked after every run, whatever its work and its faults were."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Who has led, by the masters' logs. Unlike a command, a log answers at once during a fault."""
 
-from __future__ import annotations
-
 import datetime
 import json
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ The tasks of job files run under programs/witness.py, whose lines become the pro
 appends `effect NAME` each time that it runs.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 

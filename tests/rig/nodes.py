@@ -1,7 +1,5 @@
 """The long-running programs that faults are aimed at."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Generator

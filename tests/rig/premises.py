@@ -3,8 +3,6 @@
 The cluster is set up as docs/operate/production.md says for hosts without systemd. Its tasks have no cgroups.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json
@@ -18,7 +16,7 @@ from collections.abc import Generator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from mesos_actor.simulation.judge.files import read_file
 from mesos_actor.simulation.judge.record import (
@@ -34,9 +32,7 @@ from tests.cluster.loop_disks import LoopDisk
 from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until
 from tests.rig.leaders import Lead, read_leads
 from tests.rig.nodes import PROGRAMS, Kind, Node
-
-if TYPE_CHECKING:
-    from tests.rig.checks import Claim
+lazy from tests.rig.checks import Claim
 
 HOST_CPUS = 4
 AGENT_OPTIONS = ("--isolation", "process", "--resources", f"cpus:{HOST_CPUS};mem:16GiB;disk:16GiB")

@@ -1,7 +1,5 @@
 """The runs that the rig offers. Each is a layout of hosts, some work, some faults, and a schedule for the faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol

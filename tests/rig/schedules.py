@@ -1,7 +1,5 @@
 """What a fault is, and when the faults of a run are injected. Each schedule injects every fault at least once."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """A member's etcd and MongoDB go through everyday actions beside a full queue, while clients write to both."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shlex

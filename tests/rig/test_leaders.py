@@ -1,7 +1,5 @@
 """Who led, from the masters' logs."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The judge finds broken promises in a ledger of real tasks."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

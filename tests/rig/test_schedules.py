@@ -1,7 +1,5 @@
 """Which faults may overlap, and what ends a run."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from pathlib import Path

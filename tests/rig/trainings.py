@@ -3,8 +3,6 @@
 The trainings use no directory that the hosts share. Only submitit does, which cannot work without one.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

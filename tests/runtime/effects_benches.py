@@ -1,7 +1,5 @@
 """The same actors in both worlds: a real process on asyncio, and a host of the simulation."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable

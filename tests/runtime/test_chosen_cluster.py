@@ -1,7 +1,5 @@
 """Suggested commands are quoted, name one task, and get the options that chose the client's cluster."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """Which master a client asks: the leader is found by hints, and one that is silent is not asked twice in a row."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Mapping

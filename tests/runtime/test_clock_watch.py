@@ -1,7 +1,5 @@
 """A step of the wall clock and a sleep of the host are noticed, and told apart."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.wall_clock import MAX_PERIODS

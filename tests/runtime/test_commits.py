@@ -1,7 +1,5 @@
 """Group commit on a thread: the loop continues during a sync, and no Send overtakes a record or an earlier Send."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """Which masters and keys a client uses: those it is given, those of its environment, or this user's own."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

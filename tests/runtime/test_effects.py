@@ -1,7 +1,5 @@
 """What an actor may rely on, in both worlds: effects, failures, timers, persistence, ends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import cast
 

@@ -1,7 +1,5 @@
 """A real client with few descriptors asks many hosts, which are one listener under many addresses."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from typing import Any

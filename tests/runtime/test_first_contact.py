@@ -1,7 +1,5 @@
 """No client waits for ever, or in silence, for a cluster that is not there."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor import ClusterExecutor, Commands, Framework, Unavailable, run

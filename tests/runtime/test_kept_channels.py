@@ -1,7 +1,5 @@
 """A process connects once for all its requests, and again only if it must."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """Agents and clients learn the masters, store them, and find them again from a stale address."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

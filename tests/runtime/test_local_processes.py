@@ -1,7 +1,5 @@
 """Processes of a cluster are started, told by their logs, and found and ended by their HOME alone."""
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -1,7 +1,5 @@
 """Logs are lines that people and machines can read, and never a reason to fail."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

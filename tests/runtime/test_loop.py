@@ -1,7 +1,5 @@
 """The loop: turns, one commit and one flush each, ports, ways in, and how it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

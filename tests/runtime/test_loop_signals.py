@@ -1,7 +1,5 @@
 """Children forked beside a loop that handles signals; in a process of their own, because signals hit all of it."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

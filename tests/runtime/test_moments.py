@@ -1,7 +1,5 @@
 """All commands read a point in time by the same rules."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 from typing import Literal

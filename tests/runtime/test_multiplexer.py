@@ -1,7 +1,5 @@
 """Two multiplexers between real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """A helper's interpreter gets the daemon's library path, and nothing that a task can choose."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.runtime.own_python import add_library_path, own_python

@@ -1,7 +1,5 @@
 """Frameworks and executors in real processes' shells, against a master and an agent that are ten lines each."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """A master that answers late gets each request once for each connection, from both kinds of client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A program that embeds a master keeps a working `socket` module."""
 
-from __future__ import annotations
-
 import importlib
 import socket
 

@@ -1,7 +1,5 @@
 """A process whose standard output is closed, full, or read by nobody says so in one line and keeps its exit status."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """What was committed is there; what cannot be kept says so, and what to do."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3

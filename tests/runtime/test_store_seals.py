@@ -1,7 +1,5 @@
 """A store that is not as it was left is refused, and says what of it is missing."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

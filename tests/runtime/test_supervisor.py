@@ -1,7 +1,5 @@
 """The supervisor follows OTP."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 

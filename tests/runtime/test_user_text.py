@@ -1,7 +1,5 @@
 """Every reader of users' text gives the same result for a file, however an editor or a shell has saved it."""
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Callable

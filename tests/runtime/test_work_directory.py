@@ -1,7 +1,5 @@
 """Who may write where a process keeps its state, and how its machine is told from others."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A transport in memory for the tests of the loop."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.protocol.ids import Address, Node, Term
 from mesos_actor.protocol.messages.agents import Ping

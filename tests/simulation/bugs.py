@@ -3,8 +3,6 @@
 A bug is a function that changes a class for the length of a test.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import wraps
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """One busy run in which nothing goes wrong, and what crossed a link in it: where faults can be put."""
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Days on which everything goes wrong: blows as plain data, so that a failing day can be shortened."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass

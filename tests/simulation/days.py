@@ -1,7 +1,5 @@
 """Short days that show what a planted bug breaks, for what chance alone shows seldom."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.features.jobs.batch.scheduler import Batch

@@ -1,7 +1,5 @@
 """Plans with the faults that `fault_plans` draws during a run."""
 
-from __future__ import annotations
-
 from mesos_actor.testing import Plan, cluster, fault_plans, workload
 
 

@@ -1,8 +1,6 @@
 """Invariants of gateways, their mirrors, HTTP frameworks and web pages. They hold once a cluster has been free of
 faults for some minutes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

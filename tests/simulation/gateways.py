@@ -1,7 +1,5 @@
 """Simulated servers and readers of the web page."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import urlencode

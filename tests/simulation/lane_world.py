@@ -1,7 +1,5 @@
 """A simulated cluster with one program that makes calls."""
 
-from __future__ import annotations
-
 import random
 
 from mesos_actor.simulation.cluster.interfaces.call_workers import SimSubmitter

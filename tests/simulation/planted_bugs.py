@@ -7,8 +7,6 @@ python -m tests.simulation.planted_bugs --starts 1 --write tests/simulation/regr
                                                also writes the smallest run of each as a regression file
 """
 
-from __future__ import annotations
-
 import argparse
 import concurrent.futures
 import math

@@ -1,8 +1,6 @@
 """A hostile member of one team. Unlike the intruder, it runs a framework of its own, and tries to exceed its rights:
 other roles and Unix users, operators' requests, and every query about other teams (checks/access.py)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

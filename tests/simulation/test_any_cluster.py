@@ -1,7 +1,5 @@
 """The contract of `AnyCluster`: each test runs in the simulator and on real processes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -5,8 +5,6 @@ times are so small that the first rounds reach them, so whatever still grows aft
 a collection that does have one, add that bound to SMALL_BOUNDS.
 """
 
-from __future__ import annotations
-
 import gc
 from collections import Counter, deque
 from collections.abc import Iterator

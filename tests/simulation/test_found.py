@@ -1,7 +1,5 @@
 """Bugs that the simulation has found, each as the shortest run that shows it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """The same framework classes that run on a cluster, in a simulated one: a real master and agents on virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The default search finds every mistake of examples/mistakes, and none in the correct programs."""
 
-from __future__ import annotations
-
 import pytest
 from gallery import EXHIBITS, Exhibit, search
 

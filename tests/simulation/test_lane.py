@@ -1,7 +1,5 @@
 """The lane in the simulator: no call runs twice, and none is lost silently (invariants in call_workers.py)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

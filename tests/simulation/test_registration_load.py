@@ -1,7 +1,5 @@
 """Agents do not multiply the work of a leader that is behind with their registrations."""
 
-from __future__ import annotations
-
 import pytest
 
 from benchmarks.simulated.scale_world import Charged

@@ -4,8 +4,6 @@ A file whose bug does not break the same any more has lost its meaning, because 
 search for it again with `python -m tests.simulation.planted_bugs --starts 1 --write tests/simulation/regressions NAME`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """benchmarks/simulated/scale.py: its parts, and a small run of it."""
 
-from __future__ import annotations
-
 import time
 from xml.etree import ElementTree
 

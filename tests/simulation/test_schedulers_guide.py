@@ -1,7 +1,5 @@
 """docs/python/schedulers.md quotes its examples truly, and their tests pass."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The examples of the simulator's two guides run, and so do those of its part of docs/reference/python.md."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the simulated cluster is given to do: frameworks and executors that use every part of the public API."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Keeps the garbage collector away from the parsed sources, whose millions of nodes have no cycles."""
 
-from __future__ import annotations
-
 import gc
 from pathlib import Path
 

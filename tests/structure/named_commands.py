@@ -1,7 +1,5 @@
 """Finds the commands that a text names, and checks them against the tree of commands."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """The source files, each parsed once for all tests of the structure."""
 
-from __future__ import annotations
-
 import ast
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every field of free length in a message that comes from outside has a bound, declared in bounds.py."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The systemd units, and the settings and shell blocks of the pages on installing."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The check for leaked descriptors fails for every leak, and for nothing else."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The job files in the documents are valid, and whatever points at a document finds it."""
 
-from __future__ import annotations
-
 import re
 import runpy
 import tomllib

@@ -1,7 +1,5 @@
 """The drawing in protocol/errors.py and the classes are the same tree."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

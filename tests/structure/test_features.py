@@ -1,7 +1,5 @@
 """The kernel treats a job by the properties of its kind."""
 
-from __future__ import annotations
-
 import ast
 from typing import get_args
 

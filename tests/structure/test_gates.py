@@ -7,8 +7,6 @@ A **gate** switches a behaviour on once the upgrade is finished, or only for hos
 With `THIS` in place of the literal, the same line would switch the behaviour off again during every later upgrade.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

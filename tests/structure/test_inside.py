@@ -4,8 +4,6 @@ Who writes a new place that joins a path by hand gets a failure here, and should
 own making is listed below; one of an image, an archive, a task or a client goes through `open_inside` or `Tree`.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from functools import cache

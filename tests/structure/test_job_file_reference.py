@@ -1,7 +1,5 @@
 """The page on job files and the JSON Schema say what the parser does."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

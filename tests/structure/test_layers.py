@@ -1,7 +1,5 @@
 """Layers: what each source folder may import, what the pure ones may use, and that no modules import each other."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import re

@@ -1,7 +1,5 @@
 """requirements-dev.txt agrees with setup.cfg. If not, run scripts/generate/lock."""
 
-from __future__ import annotations
-
 import configparser
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """One registry of messages: everything declared is frozen, documented and has a name of its own."""
 
-from __future__ import annotations
-
 import importlib
 import re
 from collections.abc import Iterator

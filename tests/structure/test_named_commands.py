@@ -1,7 +1,5 @@
 """Every command that a page, an example or a message names exists, is listed by `--help`, and has its options."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

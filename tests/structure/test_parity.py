@@ -1,7 +1,5 @@
 """What docs/reference/parity.md claims can be looked up."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from pathlib import Path
 

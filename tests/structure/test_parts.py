@@ -1,7 +1,5 @@
 """The master and the agent are joined by constructors' arguments and by events; see actors/composition.py."""
 
-from __future__ import annotations
-
 import ast
 import re
 from typing import get_args

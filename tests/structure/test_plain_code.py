@@ -1,7 +1,5 @@
 """Idioms that save a line at the reader's cost stay out of the code. ruff.toml has those that ruff knows."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A user can import every class that a public signature names."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import sys

@@ -1,7 +1,5 @@
 """The reference pages are what the code says."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -1,7 +1,5 @@
 """What tests share lies in modules of its own, and benchmarks/ has only benchmarks."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """No decision reads a sentence that was written for users, so that anybody may improve a message."""
 
-from __future__ import annotations
-
 import ast
 import re
 

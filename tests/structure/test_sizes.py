@@ -1,7 +1,5 @@
 """A module is one subject. A module that outgrows this size is split, never squeezed."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A suggested command does what we say when it is pasted: `command` builds it, and the client can add its cluster."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

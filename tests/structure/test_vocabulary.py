@@ -1,7 +1,5 @@
 """A word that could name many things has one meaning in the product, so that a search for it finds that thing."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -6,8 +6,6 @@
 `left` only connects out; `right` listens at `right.transport.node`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Connections of teams to a real transport."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

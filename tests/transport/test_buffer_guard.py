@@ -1,7 +1,5 @@
 """Connections that make ZeroMQ buffer too much are closed, and no others."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """The codec: what goes in comes out, and nothing that comes in breaks it."""
 
-from __future__ import annotations
-
 import msgpack
 import msgspec
 import pytest

@@ -1,7 +1,5 @@
 """The limit of open files: raised at the start, with some left for files of our own. In processes of their own."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

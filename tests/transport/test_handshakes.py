@@ -1,7 +1,5 @@
 """Silent connections: left alone while there are descriptors, the oldest closed when these run short."""
 
-from __future__ import annotations
-
 from mesos_actor.transport.handshakes import Handshakes
 
 

@@ -1,7 +1,5 @@
 """The queues of the intake: accounts take turns, order is kept within one, and what waits is accounted for."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Tokens, the files of a join, and what the keys of the invited may do on real sockets."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The rotation of the cluster's key, and agents' own keys, on real sockets."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

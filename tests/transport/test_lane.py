@@ -1,7 +1,5 @@
 """The lane's sockets admit only their client, and listen where they are told to."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -1,7 +1,5 @@
 """The link: whatever the wire does, an epoch is delivered in order, at most once, and never twice entered."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

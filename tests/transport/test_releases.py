@@ -1,7 +1,5 @@
 """A peer whose release is too far away is refused with a sentence that names both releases, and has no effect."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor import __version__

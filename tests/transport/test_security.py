@@ -1,7 +1,5 @@
 """Keys on disk: private, whole, and refused with a reason when they are not."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import shutil

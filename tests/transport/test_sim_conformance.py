@@ -1,7 +1,5 @@
 """The promises of a transport, kept by the simulated network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heappop
 

@@ -1,7 +1,5 @@
 """What is particular to the ZeroMQ transport: bounds, ports, restarts, and peers that die for real."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

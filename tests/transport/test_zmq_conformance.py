@@ -1,7 +1,5 @@
 """The promises of a transport, kept by ZeroMQ on loopback, with CURVE and without."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """No process waits for ever for ZeroMQ to close."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

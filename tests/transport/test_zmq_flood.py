@@ -1,7 +1,5 @@
 """Floods: whoever sends more than is taken waits alone, is held back, and is cut off in the end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from unittest.mock import Mock

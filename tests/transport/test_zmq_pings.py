@@ -1,7 +1,5 @@
 """The transport's pings. Silence is counted in sweeps, so the tests run the sweeps themselves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Who gets through to an actor over real sockets, and as whom."""
 
-from __future__ import annotations
-
 import select
 import socket
 from pathlib import Path

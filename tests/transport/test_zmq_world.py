@@ -1,7 +1,5 @@
 """The tests' wire leaves no socket to the garbage collector, whose warning would fail a later test."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Real sockets on loopback, driven from a synchronous test: CURVE on, keys of its own, every wait bounded."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

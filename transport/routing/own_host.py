@@ -1,7 +1,5 @@
 """This host's own addresses, as the kernel knows them now. Nothing here sends a packet or asks a name server."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import socket

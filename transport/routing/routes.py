@@ -4,8 +4,6 @@ ZeroMQ would resolve names on its one network thread, where a slow name server h
 2961 and 3243). So it only gets numeric addresses, and a name's last answer serves while there is no better one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
@@ -18,15 +16,13 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import zmq
 
 from mesos_actor.protocol.ids import Address, Node, node_of
 from mesos_actor.transport.routing import socks
 from mesos_actor.transport.security import Keys
-
-T = TypeVar("T")
 
 HEAD_START_S = 0.25
 """How long the usual route is tried alone (RFC 8305, "Connection Attempt Delay")."""
@@ -63,7 +59,7 @@ def relay_pass(keys: Keys | None) -> str:
     return hashlib.blake2b(key, digest_size=socks.PASS_CHARS // 2, person=b"relay").hexdigest()
 
 
-def _remember(table: dict[str, T], key: str, value: T) -> None:
+def _remember[T](table: dict[str, T], key: str, value: T) -> None:
     if key not in table and len(table) >= MAX_REMEMBERED:
         table.clear()
     table[key] = value

@@ -8,8 +8,6 @@ CURVE handshake as on a direct connection, so a relay can neither read nor chang
 a request to another without the greeting. Pure, and imports little, for the sharing process.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 VERSION = b"\x05"

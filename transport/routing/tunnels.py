@@ -5,8 +5,6 @@
 The master asks with OpenTunnel, and joins the two connections. Back-pressure is TCP's own, from end to end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

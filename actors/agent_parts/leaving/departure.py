@@ -5,8 +5,6 @@ shuts it down, so a lost message or a new leader needs nothing else. It exits un
 it has had no master for long: once it is gone its key is refused, and nobody could tell it.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles

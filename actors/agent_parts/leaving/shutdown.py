@@ -10,8 +10,6 @@ If the power goes before a task has ended, the next agent finds the mark of step
 this agent would have. `mesos-actor stop` leaves the same mark when no agent runs.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles

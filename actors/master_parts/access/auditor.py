@@ -5,8 +5,6 @@ changes the registry also carries its line in the same log entry. The answer is 
 among the leader's outgoing messages by its operation id, so handlers need no code for the audit.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter, deque
 from itertools import islice

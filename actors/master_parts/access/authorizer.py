@@ -1,7 +1,5 @@
 """The leader's authorizer: guards and audits requests, stores the access table, and sends it to the agents."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import msgspec
@@ -291,5 +289,5 @@ def _named_roles(message: Message) -> tuple[str, ...]:
 def _parsed(instruction: Instruct) -> _Verb | None:
     try:
         return msgspec.json.decode(instruction.data, type=_Verb) if len(instruction.data) <= MAX_PARSED_BYTES else None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None

@@ -1,7 +1,5 @@
 """The leader's index of the lasting secrets of `env_file`: finds an equal one, and those that nobody needs any more."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.actors.actor import SECOND_US

@@ -5,8 +5,6 @@ release before 0.8, or as a key in a file. The leader then turns the table on by
 0.8 is finished: hosts of 0.7 do not know the teams' accounts, and the way back must stay open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -2,8 +2,6 @@
 the agents.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

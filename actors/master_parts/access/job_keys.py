@@ -4,9 +4,9 @@ The secret half is derived from the cluster's key, so it is stored nowhere. The 
 user's, so masters and agents admit and revoke it in the same way.
 """
 
-from __future__ import annotations
-
 import hashlib
+
+lazy from nacl.public import PrivateKey
 
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.actors.composition import timer
@@ -118,8 +118,6 @@ class JobKeys(TermPart):
 
 def public_key_of(secret: bytes) -> str:
     """Return the public half of a key of 32 bytes, as the registry holds it."""
-    from nacl.public import PrivateKey
-
     return _z85(bytes(PrivateKey(secret).public_key))
 
 

@@ -8,8 +8,6 @@ A secret is made by its holder, and only its digest is registered. A browser sig
 The registry exchanges the link for the session in one step, so a link works once, whichever masters are asked.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -1,8 +1,6 @@
 """Limits on the tasks, offers, roles and demands of one client key and its teammates, over all their frameworks. They
 keep one key from filling the leader's memory. The cluster's key has none."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec

@@ -2,8 +2,6 @@
 of those that end with a job.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles

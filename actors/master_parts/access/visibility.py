@@ -4,8 +4,6 @@ The filter of queries looks at the fields `framework_id` and `role` of each row,
 new query needs no code of its own if its rows name their framework or role, and its texts name no other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from heapq import merge

@@ -1,10 +1,7 @@
 """Adds up what roles consume, from the master's tables, and answers the query `quotas`."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING
 
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View
 from mesos_actor.actors.master_parts.scheduling import Meter, user_limit_text
@@ -15,10 +12,7 @@ from mesos_actor.protocol.resources.bundle import MILLI, Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
 from mesos_actor.protocol.resources.text import amount_text
 from mesos_actor.protocol.validation.quotas import lineage
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.cluster import QuotaRow
-
+lazy from mesos_actor.protocol.rows.cluster import QuotaRow
 
 Holding = tuple[str, Resources]
 """A pair of a role and resources that the role holds."""

@@ -3,11 +3,9 @@
 A job that is held, or waits for another, or is at its `max_running`, declares nothing. Quotas are applied here.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,9 +16,7 @@ from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.protocol.validation.quotas import lineage
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.queue import DemandRow
+lazy from mesos_actor.protocol.rows.queue import DemandRow
 
 MAX_SERIES = 200
 """The most task shapes that get a metric of unmet demand. The sums by resource count all shapes."""

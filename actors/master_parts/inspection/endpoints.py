@@ -14,12 +14,9 @@ A leader that has lost nearly all agents at once is more likely cut off than the
 tasks, until their replacements are ready. That does not hold for agents that were expected to leave.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, islice
-from typing import TYPE_CHECKING
 
 from mesos_actor.actors.endpoint_list import addresses_of
 from mesos_actor.actors.master_parts.access.visibility import Viewer
@@ -34,11 +31,9 @@ from mesos_actor.protocol.messages.scheduler import IDENTITIES_LABEL, Identity
 from mesos_actor.protocol.messages.values import NamedPort
 from mesos_actor.protocol.resources.entry import MAX_ROLE_CHARS
 from mesos_actor.protocol.task_state import TaskState
+lazy from mesos_actor.protocol.rows import JsonObject
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-
-    Candidate = tuple[str, Callable[[], JsonObject] | None, int]
+type Candidate = tuple[str, Callable[[], JsonObject] | None, int]
 
 
 ALL = "all"
@@ -54,7 +49,7 @@ AT_ONCE_US = 60_000_000
 NEARLY_ALL = 4
 """The threshold for a loss of nearly all agents: at most one in this many is connected."""
 
-Source = tuple[FrameworkEntry, str]
+type Source = tuple[FrameworkEntry, str]
 
 
 def position(after: str) -> tuple[int, int]:

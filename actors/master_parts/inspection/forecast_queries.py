@@ -4,8 +4,6 @@ In a small cluster, a question finishes the forecast itself. In a large one, a q
 that is recent. Otherwise the query waits, for at most MAX_HOLD_US, while the leader goes on with its other work.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
@@ -31,7 +29,7 @@ MAX_WAITING = 200
 the others leave.
 """
 
-Answer = Callable[[Context, str, Query], QueryResult | str]
+type Answer = Callable[[Context, str, Query], QueryResult | str]
 """A function that returns the present answer to a query as a principal may see it, or why there is none."""
 
 

@@ -4,8 +4,6 @@ A service with a volume gets the role of its own name, if its owner may use that
 team's role, where the volume is missing, and cannot see the former one.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.inspection.queries import View
 from mesos_actor.protocol.ids import Role
 

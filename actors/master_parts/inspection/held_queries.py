@@ -3,8 +3,6 @@
 Nothing is stored. At the end of the term the askers are referred to the next leader, where they ask again.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -1,7 +1,5 @@
 """Replicates the event journal: writes new events to the registry in batches, and loads them in the next term."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import after_commit, after_refusal, recovers, timer
 from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient

@@ -1,7 +1,5 @@
 """The interface through which a feature adds problems to `status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Protocol
 

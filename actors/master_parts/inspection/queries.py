@@ -7,8 +7,6 @@ row that exists throughout appears once. A query scans at most `MAX_SCAN` candid
 Sources take their frameworks from the `Viewer`, which visits no others.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections import Counter
@@ -16,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -47,15 +45,12 @@ from mesos_actor.protocol.new_teams import is_own_team
 from mesos_actor.protocol.resources.bundle import MILLI, Resources, total
 from mesos_actor.protocol.senders import UserBacklog
 from mesos_actor.protocol.task_state import SUSPENDED, TERMINAL, TaskState
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages import watching
-    from mesos_actor.protocol.rows import Amounts, JsonObject
-    from mesos_actor.protocol.rows.cluster import OfferRow, RoleRow, StatusRow
-    from mesos_actor.protocol.rows.hosts import HostCondition, HostRow
-    from mesos_actor.protocol.rows.jobs import JobRow, ScaleState
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.protocol.messages import watching
+lazy from mesos_actor.protocol.rows import Amounts, JsonObject
+lazy from mesos_actor.protocol.rows.cluster import OfferRow, RoleRow, StatusRow
+lazy from mesos_actor.protocol.rows.hosts import HostCondition, HostRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow, ScaleState
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_SCAN = 10_000
 """Limit on candidates scanned for one page."""
@@ -70,9 +65,8 @@ TASKS_PER_CANDIDATE = 16
 REPORTS_DUE_US = 30_000_000
 """How long a new leader waits for its agents before it says that the tasks of a removed framework have stopped."""
 _READ_THEIR_MATCH = ("why", "endpoints", "fit", "memory-share", "queue", "timeline", "shares")
-_AgentT = TypeVar("_AgentT", AgentEntry, AgentRecord)
 _NUMBER_OF = attrgetter("number")
-Candidate = tuple[str, Callable[[], Mapping[str, Any]] | None, int]
+type Candidate = tuple[str, Callable[[], Mapping[str, Any]] | None, int]
 """A possible row of a query: (position, function that builds the row or None if it does not match, cost in
 candidates).
 """
@@ -113,7 +107,7 @@ class View(msgspec.Struct, frozen=True):
     asked_agent_id: str = ""
     """The host whose problems are asked for, if any."""
 
-    def asked_first(self, agents: Iterable[_AgentT]) -> list[_AgentT]:
+    def asked_first[AgentT: (AgentEntry, AgentRecord)](self, agents: Iterable[AgentT]) -> list[AgentT]:
         """Order the hosts that share a problem. The problem's `agent_id` and its command are those of the first."""
         return sorted(agents, key=lambda agent: agent.agent_id != self.asked_agent_id)
 
@@ -129,8 +123,8 @@ class View(msgspec.Struct, frozen=True):
         return not self.cluster.agents and not self.possible_hosts()
 
 
-Source = tuple[Callable[[View, Mapping[str, str], Any], Iterable[Candidate]], Callable[[str], Any]]
-Sources = dict[str, Source]
+type Source = tuple[Callable[[View, Mapping[str, str], Any], Iterable[Candidate]], Callable[[str], Any]]
+type Sources = dict[str, Source]
 
 
 def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:

@@ -3,15 +3,13 @@
 An asker who sees everything may give a `viewer` in `match`, and gets what that principal would. A gateway does so.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import islice
 from operator import itemgetter
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from mesos_actor.actors.master_parts.access.visibility import Viewer
 from mesos_actor.actors.master_parts.inspection.demand import demand_rows
@@ -34,10 +32,8 @@ from mesos_actor.protocol.ids import FrameworkId, Principal, Role
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.resources.bundle import MILLI
 from mesos_actor.protocol.validation.quotas import lineage
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.queue import QueueRow, ShareRow, WaitReason
-    from mesos_actor.protocol.rows.timeline import Bar, TimelineRow
+lazy from mesos_actor.protocol.rows.queue import QueueRow, ShareRow, WaitReason
+lazy from mesos_actor.protocol.rows.timeline import Bar, TimelineRow
 
 MAX_BARS = 64
 """The most bars that the query `timeline` shows for one host; the earliest are kept."""

@@ -1,7 +1,5 @@
 """The query for the cluster's release, by which a client knows which keys it may add to a job."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View

@@ -1,10 +1,7 @@
 """The queries `resources` (every entry of every agent's total) and `volumes`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import partial
-from typing import TYPE_CHECKING
 
 from mesos_actor.actors.master_parts.inspection.former_volumes import former_volumes
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, amounts
@@ -17,14 +14,11 @@ from mesos_actor.protocol.messages.registry import AgentRecord
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.resources.details import NO_DETAILS
 from mesos_actor.protocol.resources.entry import json_of
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-
+lazy from mesos_actor.protocol.rows import JsonObject
 
 MAX_USERS = 100
 """The most tasks that the row of a shared volume names."""
-Position = tuple[int, int]
+type Position = tuple[int, int]
 """A query's cursor: the number of an agent, and the index of an entry in its total."""
 
 

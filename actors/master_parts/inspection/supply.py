@@ -2,8 +2,6 @@
 that starts hosts implements it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, NamedTuple, Protocol
 

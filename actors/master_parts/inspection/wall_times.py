@@ -1,7 +1,5 @@
 """Converts the times in a query's row, after the leader's wall clock has jumped (actors/wall_clock.py)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

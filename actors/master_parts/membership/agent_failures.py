@@ -3,8 +3,6 @@
 Source: Mesos src/master/master.cpp `SlaveObserver`, `markUnreachable`, `markGone`, `unregisterSlave`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import islice
 

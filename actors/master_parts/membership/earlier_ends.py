@@ -6,8 +6,6 @@ it is in `cluster.recalling`. Meanwhile no task of such a batch counts as gone f
 released already, nothing is offered. So a batch hears of an end before it could launch the instance again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from mesos_actor.actors.actor import SECOND_US, Context

@@ -1,7 +1,5 @@
 """Removes ephemeral agents: those that ask for it, and those that stay unreachable."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles

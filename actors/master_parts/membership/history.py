@@ -3,8 +3,6 @@
 Running tasks arrive with the registrations. Ended tasks can wait, and 2,000 agents may remember 2,000,000 of them.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 

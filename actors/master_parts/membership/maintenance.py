@@ -4,8 +4,6 @@ that follow.
 Source: Mesos src/master/http.cpp `drainAgent`, `deactivateAgent`, `updateMaintenanceSchedule`.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from mesos_actor.actors.actor import Context, handles

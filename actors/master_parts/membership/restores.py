@@ -8,8 +8,6 @@ A job that the backup has is told of its tasks, since its log lacks the newer on
 earlier_ends.py does the same for the tasks that have ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -2,8 +2,6 @@
 must wait.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, TaskEntry

@@ -1,7 +1,5 @@
 """The leader's handling of the last step of an upgrade: stores the cluster's new release, and notifies the agents."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit
 from mesos_actor.actors.master_parts.membership.agent_failures import AgentFailures

@@ -1,7 +1,5 @@
 """Detects the problem that checkpoints could be lost with their hosts, because the cluster has no permanent host."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.actors.master_parts.inspection.queries import View

@@ -1,8 +1,6 @@
 """Finds drivers that hold the capacity for which their own jobs wait. A driver is a job that has started or owns
 others."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from itertools import islice
 

@@ -1,12 +1,10 @@
 """Queries that explain the cluster: `why`, `events` and `maintenance`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from msgspec.structs import asdict, replace
 
@@ -38,22 +36,19 @@ from mesos_actor.protocol.resources.text import amount_text
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.protocol.validation.hosts import canonical, machine_ids
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.explanations import (
-        ExplainedHost,
-        ExplainedJob,
-        ExplainedTask,
-        Explanation,
-        HostRefusal,
-        JobFindings,
-        RefusedLaunch,
-        Shortage,
-        TaskUpdate,
-    )
-    from mesos_actor.protocol.rows.jobs import JobRow
-
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.explanations import (
+    ExplainedHost,
+    ExplainedJob,
+    ExplainedTask,
+    Explanation,
+    HostRefusal,
+    JobFindings,
+    RefusedLaunch,
+    Shortage,
+    TaskUpdate,
+)
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 MAX_HOLDERS = 3
 """The most holders of a host's resources, or hosts kept for a framework, that `why` names."""

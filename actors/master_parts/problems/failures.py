@@ -2,8 +2,6 @@
 timers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.actors.master_parts.inspection.queries import View

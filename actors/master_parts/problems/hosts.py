@@ -1,7 +1,5 @@
 """Detects problems with hosts: their conditions, their absences, and drains and moves that do not end."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Reports the problem of tasks that will soon be ended at their idle limit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.actors.master_parts.inspection.queries import View

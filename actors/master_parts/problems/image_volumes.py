@@ -2,8 +2,6 @@
 deletes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

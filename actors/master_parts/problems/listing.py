@@ -1,10 +1,7 @@
 """Collects the problems that an asker may see, and answers the queries for them."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict, replace
 
@@ -35,10 +32,7 @@ from mesos_actor.actors.master_parts.state.entries import FrameworkEntry
 from mesos_actor.protocol.access import DEFAULT_ROLE
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.jobs import KIND_LABEL, PARENT_LABEL, WORKERS_LABEL
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.cluster import StatusRow
-
+lazy from mesos_actor.protocol.rows.cluster import StatusRow
 
 MAX_EQUAL_JOBS = 10
 """The most dormant jobs of one user with equal demands that are examined for problems."""

@@ -1,7 +1,5 @@
 """Detects problems with the masters: their conditions, and the leader's backlog and clock."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.actors.master_parts.inspection.queries import View

@@ -1,7 +1,5 @@
 """Detects problems with users' rights: tasks that run as root, and jobs whose owner has left or has no valid key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ It is the cpus' share of a host's memory. Of the hosts that could run the task, 
 keeps the task from none of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping
 
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, are_hosts_checked, postpone

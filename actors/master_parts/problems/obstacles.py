@@ -1,7 +1,5 @@
 """Finds the obstacle that would keep a task from every host even if all were empty, and answers the query `fit`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -35,7 +33,7 @@ WORK_PER_HOST = 10
 """The cost of comparing a task with one host, in the units of MAX_WORK."""
 AWAY_GRACE_US = 5 * SECOND_US
 """The time within which an agent that restarts, or looks for a new leader, is expected back."""
-AnyAgent = AgentEntry | AgentRecord
+type AnyAgent = AgentEntry | AgentRecord
 _OF_SIZE = (Misfit.TOO_SMALL, Misfit.PORT_CLOSED, Misfit.PORT_TAKEN, Misfit.TOO_FEW_PORTS)
 
 

@@ -1,7 +1,5 @@
 """The record of one problem in the cluster, and helpers that format its text."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal
 

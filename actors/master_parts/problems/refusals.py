@@ -1,7 +1,5 @@
 """Detects a job that waits because hosts keep refusing it (master_parts/refusals.py)."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.problems.problem import Problem, command, counted, sentence
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import FrameworkEntry

@@ -1,7 +1,5 @@
 """The leader's handling of the progress reports that jobs' schedulers send."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mesos_actor.actors.actor import Context, handles

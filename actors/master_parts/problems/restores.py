@@ -1,7 +1,5 @@
 """Reports the problems after a restore from a backup: jobs that are held, and work that is newer than the backup."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from mesos_actor.actors.master_parts.inspection.queries import View

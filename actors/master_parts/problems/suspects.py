@@ -1,7 +1,5 @@
 """Reports the problem of hosts on which every task fails quickly."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from itertools import islice

@@ -1,7 +1,5 @@
 """The results of an allocation run: resources to offer, or the reason why a framework got nothing of a host."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

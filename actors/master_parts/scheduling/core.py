@@ -6,8 +6,6 @@ offered at once, not at the next batch. Users have shares, and past use counts. 
 then gets offers that fit, and cannot starve.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import reduce

@@ -11,11 +11,8 @@
 | before a maintenance or the end of a host  | `maintenance`, `outlasts` |
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -32,9 +29,7 @@ from mesos_actor.actors.master_parts.scheduling.request import Need, Peers
 from mesos_actor.actors.master_parts.scheduling.snapshot import Search, Snapshot
 from mesos_actor.actors.master_parts.scheduling.timeline import Booking, Packing, Timeline
 from mesos_actor.actors.master_parts.scheduling.vectors import contains
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.queue import WaitReason
+lazy from mesos_actor.protocol.rows.queue import WaitReason
 
 HOPELESS = ("unfit", "unavailable", "occupied", "declined")
 """The reasons for a job's wait that do not go away when its turn comes."""

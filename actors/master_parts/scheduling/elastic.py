@@ -16,8 +16,6 @@
 preemption/elastic_victims.py chooses the tasks that yield.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import add, sub
 

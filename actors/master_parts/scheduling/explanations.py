@@ -1,7 +1,5 @@
 """Says for each host why a job is not offered it now. `mesos-actor why` shows these reasons."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import islice

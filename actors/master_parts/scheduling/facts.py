@@ -2,8 +2,6 @@
 implements it.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Literal

@@ -6,12 +6,9 @@ in the capacity that they pass: what is free now, what will be free at some time
 victims, or all of an empty host.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, zip_longest
-from typing import TypeVar
 
 import msgspec
 
@@ -26,8 +23,6 @@ from mesos_actor.actors.master_parts.scheduling.request import (
     Window,
 )
 from mesos_actor.protocol.resources import ranges
-
-H = TypeVar("H")
 
 
 class Misfit(enum.Enum):
@@ -153,7 +148,7 @@ def closing_time_us(request: ResourceRequest, window: Window) -> int:
     return window.start_us - request.stay_us if request.stay_us else NEVER_US
 
 
-def orders_to_try(
+def orders_to_try[H](
     request: ResourceRequest, hosts: Sequence[H], spec_of: Callable[[H], HostSpec]
 ) -> Iterator[Sequence[H]]:
     """Yield the orders in which to offer the hosts to a gang, until one holds all of its tasks.

@@ -13,12 +13,9 @@ A forecast is made in chunks, so that no question holds up the leader. It has th
 Each stage ends after MAX_WORK. The jobs that it has not reached have a position, the reason `priority`, and no time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -38,9 +35,7 @@ from mesos_actor.actors.master_parts.scheduling.timeline import Booking, Timelin
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 from mesos_actor.protocol.durations import MAX_DURATION_MS
 from mesos_actor.protocol.ids import FrameworkId, id_number
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.queue import WaitReason
+lazy from mesos_actor.protocol.rows.queue import WaitReason
 
 WORK_PER_CHUNK = 2_500
 """The work that one turn of the leader spends on a forecast, apart from finishing one host or one job. A unit is about
@@ -65,7 +60,7 @@ it took, so that of a short queue is always fresh.
 STALE_FACTOR = 3
 """The multiple of its period of validity for which the last forecast is still used while the next is being made."""
 
-Steps = Iterator[None]
+type Steps = Iterator[None]
 """A generator of work that may pause at each item."""
 
 

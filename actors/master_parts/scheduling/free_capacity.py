@@ -6,8 +6,6 @@ instance of a service with `every_host` takes none. So an exclusive task shares 
 nothing else.
 """
 
-from __future__ import annotations
-
 from operator import add, sub
 
 import msgspec

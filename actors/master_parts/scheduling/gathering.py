@@ -11,8 +11,6 @@ guesses run one at a time, with pauses. A gathering only cuts offers: it preempt
 stored. docs/internals/scheduler.md, "Frameworks that declare nothing", has the rules with an example.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import islice
 from operator import add, sub

@@ -4,11 +4,8 @@ While nothing is allocated, `free` is the same object as `total`, and an offer o
 making such an offer copies nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import add, sub
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -24,7 +21,7 @@ from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.resources.bundle import total as sum_of
 from mesos_actor.protocol.resources.details import REVOCABLE
 
-Bundle: TypeAlias = tuple[Resources, Vector]
+type Bundle = tuple[Resources, Vector]
 NOTHING = Resources()
 """The empty set of resources."""
 MAX_CLOSED_PORTS = 250

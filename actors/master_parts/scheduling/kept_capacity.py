@@ -10,8 +10,6 @@ The service's scheduler says what capacity to keep, and the master adds that of 
 not heard of yet (sharing/ended_instances.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 import msgspec

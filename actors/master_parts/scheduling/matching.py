@@ -11,13 +11,11 @@ The table is bounded, so many questions at once can push each other's checks out
 unfinished question is **favoured**: its checks stay for as long as it is asked again, and then another has its turn.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import reduce
 from itertools import chain
 from operator import and_, or_
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -39,9 +37,6 @@ are dropped.
 class _HasAgentId(Protocol):
     @property
     def agent_id(self) -> AgentId: ...
-
-
-H = TypeVar("H", bound=_HasAgentId)
 
 
 class _Verdicts(msgspec.Struct, gc=False):
@@ -149,7 +144,7 @@ class MatchingHosts:
             return constraint.holds_at(site)
         return not verdicts.unmet >> number & 1
 
-    def select(self, hosts: Iterable[H], *alternatives: Sequence[Constraint]) -> list[H]:
+    def select[H: _HasAgentId](self, hosts: Iterable[H], *alternatives: Sequence[Constraint]) -> list[H]:
         """Return the hosts without those that are known to meet none of these lists of constraints."""
         unmet = reduce(and_, map(self._unmet_bits, alternatives))
         if not unmet:
@@ -158,7 +153,7 @@ class MatchingHosts:
         unknown = len(self._sites)
         return [host for host in hosts if not unmet >> numbers.get(host.agent_id, unknown) & 1]
 
-    def checked_part(self, hosts: Iterable[H], constraints: Collection[Constraint]) -> list[H]:
+    def checked_part[H: _HasAgentId](self, hosts: Iterable[H], constraints: Collection[Constraint]) -> list[H]:
         """Return those of the hosts that have been checked against all of the constraints."""
         checked = min(self._verdicts.get(constraint, _Verdicts()).checked for constraint in constraints)
         return [host for host in hosts if self._numbers.get(host.agent_id, checked) < checked]

@@ -2,8 +2,6 @@
 one by one.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import partial
@@ -24,7 +22,7 @@ from mesos_actor.actors.master_parts.scheduling.quota_rules import OwedRoles, co
 from mesos_actor.actors.master_parts.scheduling.state import SchedulingState
 from mesos_actor.actors.master_parts.scheduling.vectors import Vector
 
-Sizes = Mapping[QueueEntry, Vector]
+type Sizes = Mapping[QueueEntry, Vector]
 """The jobs to be ordered, each with all that it waits for."""
 
 

@@ -16,8 +16,6 @@ The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system",
    counts again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from operator import add, attrgetter, sub

@@ -2,8 +2,6 @@
 offers/backfill.py protects it.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.actors.master_parts.scheduling.facts import HostFacts

@@ -1,7 +1,5 @@
 """Applies quotas to offers: cuts an offer to a role's free capacity, and puts roles below their guarantee first."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections.abc import Iterable
 

@@ -7,8 +7,6 @@ A reading of a host stands until a task there starts, changes or ends. Two bound
   which counts as ending with its last task. So a planned start may be too late, but never too early.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Iterator
 from functools import reduce
 from operator import add

@@ -1,7 +1,5 @@
 """The inputs of the check whether a task fits on a host: the task's resource request, and the host's specification."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 

@@ -2,8 +2,6 @@
 simulator.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from operator import add
 

@@ -1,7 +1,5 @@
 """A snapshot of the cluster, on which a plan can try placements without changing the real state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from operator import add
 

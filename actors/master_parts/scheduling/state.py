@@ -3,14 +3,12 @@
 core.py updates the state, offers/run.py allocates from it, and self_check.py checks its redundant data.
 """
 
-from __future__ import annotations
-
 import enum
 from collections import Counter
 from collections.abc import Container, Hashable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from operator import add, sub
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -46,7 +44,6 @@ MIN_ALLOCATABLE_MEM_MILLI = 32_000
 """The least memory that is enough for an offer, in thousandths of a MB (Mesos: the same flag, mem:32)."""
 AGING_US = 10_000_000
 """The interval at which the effects of time alone are applied: decay, and jobs becoming overdue."""
-K = TypeVar("K")
 
 
 class Withheld(enum.StrEnum):
@@ -850,7 +847,7 @@ def _own_signature(job: QueueEntry) -> str:
     return f"{job.framework_id} {job.role}"
 
 
-def _add_count(counts: Counter[K], key: K, change: int) -> None:
+def _add_count[K](counts: Counter[K], key: K, change: int) -> None:
     counts[key] += change
     if not counts[key]:
         del counts[key]

@@ -10,14 +10,11 @@ A time is in microseconds. The end of a task without a time limit has no such ti
 it at SOMEDAY_US or later, after all known times.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import reduce
 from heapq import heapify, heappop, heappush
 from operator import and_, attrgetter, sub
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -46,9 +43,9 @@ MAX_PEER_ENDS = 8
 hosts.
 """
 
-EndRule: TypeAlias = Callable[[Host, Occupant], int]
+type EndRule = Callable[[Host, Occupant], int]
 """A function that returns when the occupant of a host ends; NEVER_US if no plan may count on that."""
-Placement: TypeAlias = dict[Host, Load]
+type Placement = dict[Host, Load]
 """The load that a start puts on each host."""
 _TIME_OF = attrgetter("time_us")
 _SPEC_OF = attrgetter("spec")

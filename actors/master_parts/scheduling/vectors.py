@@ -1,15 +1,12 @@
 """Resource vectors: the scalars of a bundle as a tuple of integers, used to compute shares."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import ge
-from typing import TypeAlias
 
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.resources.details import REVOCABLE
 
-Vector: TypeAlias = tuple[int, ...]
+type Vector = tuple[int, ...]
 """Thousandths of each scalar kind over all roles, in the order of `Kinds.index`."""
 
 FIRST_SPECIAL_INDEX = 3

@@ -8,8 +8,6 @@ Nothing here is persisted. An agent reports every end that is not acknowledged, 
 also after a reboot of the whole cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

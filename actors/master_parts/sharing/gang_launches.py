@@ -1,8 +1,6 @@
 """Launches a gang: the tasks of several accepts, on several agents, all or none. Each task's environment gets its rank
 and the addresses of the others."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Gives the scheduler core its settings, and answers its questions from the master's tables."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple

@@ -6,8 +6,6 @@ tasks run. So on a young cluster even seconds count, and the writes grow only wi
 needs no write, because the record has its time. The record also names the jobs with a firm planned start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import islice
 

@@ -6,8 +6,6 @@ it needs at once, and a host has one claim, so preemptions cannot deadlock.
 Nothing here is persisted. The agents complete the kills, and a new leader plans again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from operator import itemgetter, neg

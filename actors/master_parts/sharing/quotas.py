@@ -4,8 +4,6 @@ to the scheduler core.
 Source: Mesos src/master/quota_handler.cpp.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

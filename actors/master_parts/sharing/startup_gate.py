@@ -7,8 +7,6 @@ service from its first second. A hold is bounded, so a broken service only delay
 Before that, a host that returns from an outage waits for those that were lost with it, or it would repeat their work.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from operator import ge
 from typing import NamedTuple

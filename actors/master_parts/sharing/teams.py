@@ -2,8 +2,6 @@
 time limits in one write, and the query for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from itertools import islice

@@ -4,10 +4,7 @@ those limits.
 The rules are in state/time_limits.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -32,9 +29,7 @@ from mesos_actor.protocol.messages.quotas import UpdateTimeLimit
 from mesos_actor.protocol.messages.registry import Committed, PutTimeLimit, TimeLimitsRecord
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.validation.time_limits import exceeds, excess_text
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.cluster import TimeLimitRow
+lazy from mesos_actor.protocol.rows.cluster import TimeLimitRow
 
 
 class TimeLimits(TermPart):

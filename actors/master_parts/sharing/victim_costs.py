@@ -2,8 +2,6 @@
 services need.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.scheduling import Cost, Occupant, VictimCosts
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.disruption_budget import DisruptionBudget, is_ready, minimum_of

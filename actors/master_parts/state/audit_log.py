@@ -1,14 +1,12 @@
 """The leader's copy of the audit log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from operator import attrgetter
 
 from mesos_actor.protocol.audit import MAX_LINES, MAX_OWN_LINES, merged
 from mesos_actor.protocol.messages.access import AuditLine
 
-Position = tuple[int, int]
+type Position = tuple[int, int]
 
 
 class AuditLog:

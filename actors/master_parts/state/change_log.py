@@ -4,8 +4,6 @@ Only keys are logged; their values are looked up when a page is sent. So an entr
 occurs ten times in a page is sent once. Nothing is logged while there are no watchers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mesos_actor.actors.master_parts.state.entries import TaskEntry

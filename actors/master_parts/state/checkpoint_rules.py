@@ -15,8 +15,6 @@ A **handed-on** part is one that later tasks get once its attempt has finished. 
 attempt has a line of its own, and so needs nothing from the leader to begin. Rule 5 holds for the later tasks as well.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 

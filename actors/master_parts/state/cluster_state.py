@@ -5,11 +5,8 @@ and a release is counted once. Rule 2: the core is notified of releases in `flus
 everything else at once. `consistency.py` checks both.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
-from typing import TypeVar
 
 from mesos_actor.actors.composition import Composition
 from mesos_actor.actors.master_parts.scheduling import HostSpec, SchedulerCore
@@ -84,9 +81,7 @@ MAX_MAILED_STATUSES = 2 * MAX_FEW
 """The most status updates from the master itself that wait for the scheduler of a dormant job. Reconciliation tells the
 rest, but without their causes.
 """
-Key = tuple[FrameworkId, AgentId, Role]
-K = TypeVar("K")
-V = TypeVar("V")
+type Key = tuple[FrameworkId, AgentId, Role]
 MAX_LONGEST_RUNS = 10_000
 """The most principals whose longest task is remembered. The planner takes any other for a newcomer."""
 
@@ -727,7 +722,7 @@ def _lacks_team_accounts(agent: AgentEntry) -> bool:
     return agent.info.agent_release < releases.Release(0, 8)
 
 
-def _discard(index: dict[K, dict[V, None]], key: K, value: V) -> None:
+def _discard[K, V](index: dict[K, dict[V, None]], key: K, value: V) -> None:
     members = index.get(key)
     if members is not None:
         members.pop(value, None)

@@ -1,7 +1,5 @@
 """Bounded ring buffers in which the leader remembers ended frameworks, ended tasks and refused launches."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from mesos_actor.actors.master_parts.state.change_log import ChangeLog

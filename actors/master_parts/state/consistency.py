@@ -1,7 +1,5 @@
 """Consistency checks of the master's tables, for tests, simulation and debugging. Each finding is a bug."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -2,8 +2,6 @@
 minimum. (Kubernetes: PodDisruptionBudget)
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState

@@ -1,7 +1,5 @@
 """The leader's copy of the event journal. `journal_writer.py` replicates it."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from heapq import merge

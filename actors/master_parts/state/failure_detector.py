@@ -4,8 +4,6 @@ The agents are divided into slices and each tick pings one slice, which spreads 
 (Mesos: SlaveObserver, src/master/master.cpp, one process per agent.)
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from mesos_actor.protocol.ids import AgentId

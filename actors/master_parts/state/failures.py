@@ -10,8 +10,6 @@ A master whose handler raises is restarted, and loads the same records again. So
 Nothing of this is stored. A restart of the process, as for an upgrade, and another leader both begin afresh.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from dataclasses import dataclass, field
 

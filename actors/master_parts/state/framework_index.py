@@ -2,8 +2,6 @@
 them all.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from heapq import merge
@@ -14,8 +12,8 @@ from mesos_actor.protocol.messages.registry import FrameworkRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.passed_variables import SECRET_LABEL
 
-Key = tuple[str, str]
-End = tuple[int, FrameworkId]
+type Key = tuple[str, str]
+type End = tuple[int, FrameworkId]
 """When a framework was removed, and its id."""
 MAX_PARENTS = 8
 """The most endings of one name under which a framework is entered."""

@@ -1,7 +1,5 @@
 """An index of the admitted agents by their kind, so that a question about sizes need not visit every host."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from itertools import islice, zip_longest
 
@@ -9,7 +7,7 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import AgentInfo
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 
-Kind = tuple[Resources, Attributes]
+type Kind = tuple[Resources, Attributes]
 """The key of a kind of host: hosts of one kind have the same resources and attributes."""
 
 

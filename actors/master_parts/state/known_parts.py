@@ -1,7 +1,5 @@
 """What the leader knows of the checkpoint parts on its agents, all of it from their reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

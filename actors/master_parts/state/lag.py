@@ -5,8 +5,6 @@ the work of a restart to the backlog. So a timeout starts again when the leader 
 (Lifeguard: Dadgar, Phillips and Currey, "Local health awareness for more accurate failure detection", 2018)
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US, Context
 
 BEHIND_US = SECOND_US

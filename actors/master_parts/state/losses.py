@@ -1,7 +1,5 @@
 """Lists the data that the removal of a host would destroy. A request to remove the host must name each item."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from mesos_actor.actors.master_parts.state.entries import AgentEntry

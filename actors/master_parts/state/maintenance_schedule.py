@@ -1,7 +1,5 @@
 """The operators' maintenance schedule, indexed so that the leader can look up one agent's machine."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.messages.hosts import Maintenance
 from mesos_actor.protocol.messages.values import AgentInfo, Unavailability
 from mesos_actor.protocol.validation.hosts import canonical, machine_ids

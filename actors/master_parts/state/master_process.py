@@ -1,7 +1,5 @@
 """The settings and callbacks that a master gets from the process that it runs in, other than by messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -15,8 +15,6 @@ If one agent is removed around the commit, nobody knows whether it has used its 
 then **held**, until its owner accepts that it may be out of date.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ Rule 1: an offer is removed by `pop` (accepted, declined, expired) or `void` (re
 becomes responsible for its resources. Rule 2: this module does not use the scheduler core. Source: Mesos docs/offers
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import islice, takewhile

@@ -1,7 +1,5 @@
 """The leader's side of copying checkpoint parts from one agent to another, whatever the copy is for."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import batched

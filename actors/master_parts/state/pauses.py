@@ -1,7 +1,5 @@
 """The table of what agents have refused, and until when it is not tried again. master_parts/refusals.py fills it."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.ids import AgentId, FrameworkId

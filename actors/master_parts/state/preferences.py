@@ -1,7 +1,5 @@
 """Translates the labels of a framework into the `Preferences` by which the scheduler core treats the framework."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.scheduling import Preferences
 from mesos_actor.actors.master_parts.state.entries import (
     FrameworkEntry,

@@ -4,8 +4,6 @@ A part proposes a command, and the registry commits or refuses it. Then the meth
 whichever part defines it (`after_commit` and `after_refusal` in composition.py).
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Sequence
 from itertools import takewhile

@@ -5,8 +5,6 @@ new installation. So a former agent is never removed for its name, and may retur
 when it is admitted (raft/rules/registry_state.py).
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.actors.master_parts.state.losses import at_stake

@@ -1,7 +1,5 @@
 """The leader's record of the backup from which the registry was restored, if there was a restore."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from mesos_actor.actors.master_parts.state.entries import (

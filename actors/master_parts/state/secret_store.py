@@ -2,10 +2,11 @@
 launch.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Sequence
+
+lazy from nacl.exceptions import CryptoError
+lazy from nacl.secret import Aead
 
 from mesos_actor.protocol.access import DEFAULT_ROLE
 from mesos_actor.protocol.ids import Principal
@@ -32,8 +33,6 @@ class SecretStore:
     def seal(self, path: str, data: bytes) -> bytes:
         """Encrypt the value of the secret `path` with the current key (XChaCha20-Poly1305). The nonce is a keyed hash
         of both, so it needs no randomness."""
-        from nacl.secret import Aead
-
         key = self.keys()[0]
         nonce = hashlib.blake2b(b"%b\0%b" % (path.encode(), data), digest_size=Aead.NONCE_SIZE, key=key).digest()
         return _key_id(key) + bytes(Aead(_derived(key)).encrypt(data, path.encode(), nonce))
@@ -44,9 +43,6 @@ class SecretStore:
 
     def unseal(self, record: SecretRecord) -> bytes | None:
         """Return the value; None if its key is no longer valid, or the record was tampered with."""
-        from nacl.exceptions import CryptoError
-        from nacl.secret import Aead
-
         key = self.key_of(record)
         try:
             return None if key is None else Aead(_derived(key)).decrypt(record.sealed[_ID_BYTES:], record.path.encode())

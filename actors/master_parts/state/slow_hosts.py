@@ -1,7 +1,5 @@
 """Detects the agents that are much slower than the others."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.health import SLOW_HANDLER_US, SLOW_SYNC_US
 from mesos_actor.protocol.messages.timings import Timings

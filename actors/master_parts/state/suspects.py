@@ -4,8 +4,6 @@ work is at fault.
 A failure alone says nothing about a host. The evidence is the contrast: the same framework's tasks succeed elsewhere.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field

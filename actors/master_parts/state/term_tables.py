@@ -1,7 +1,5 @@
 """The objects that all parts of a leader's term share: the term's constants, its tables, and the sender of refusals."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import msgspec

@@ -14,8 +14,6 @@ The rules, in which 0 means for ever:
    has submitted, and nothing records which job has submitted another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

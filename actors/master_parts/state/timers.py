@@ -1,7 +1,5 @@
 """The timers of one leader's term: each is set once, and all end with the term."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Context
 
 

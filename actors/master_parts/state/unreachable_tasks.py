@@ -5,8 +5,6 @@ learns of such tasks only from frameworks' reconciliation requests. After replyi
 the outcome: an agent that returns without such a task is asked to report it as missing.
 """
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import (
     AgentId,
     FrameworkId,
@@ -18,7 +16,7 @@ from mesos_actor.protocol.ids import (
 MAX_AWAITED = 10_000
 """Limit on awaited tasks per client, which could invent task ids. The oldest is evicted; its framework learns its state
 at the next reconciliation."""
-TaskKey = tuple[FrameworkId, TaskId]
+type TaskKey = tuple[FrameworkId, TaskId]
 
 
 class UnreachableTasks:

@@ -1,11 +1,11 @@
 """The commands `help` and `version`, which describe the program itself."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from typer import Argument, Context, Option
 from typer.core import TyperGroup
+
+lazy from mesos_actor._version import __version__
 
 LISTS_ALL = "mesos-actor.lists-all"
 """The key in Typer's `Context.meta` that is true for `help --all`."""
@@ -34,6 +34,4 @@ def show_help(
 
 def print_version() -> None:
     """Print the version of this program. --version does the same."""
-    from mesos_actor._version import __version__
-
     print(f"mesos-actor {__version__}")

@@ -4,8 +4,6 @@ A guess is answered, never run: the other program's command rarely means exactly
 only after a command line was refused, so no entry can hide a real command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,19 +1,15 @@
 """The layout of `--help`: what people need daily comes first."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import typer
+lazy from typer._click import HelpFormatter
 
 from mesos_actor.apps.cli.commands import COMMANDS, DAILY, SECTIONS
 from mesos_actor.apps.cli.guidance.about import LISTS_ALL
-
-if TYPE_CHECKING:
-    from typer._click import HelpFormatter
 
 TASK_OPTION_GROUPS = {
     "Common options": "name cpus mem gpus time-limit workdir uri package image env shell interactive terminal dry-run",

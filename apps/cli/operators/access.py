@@ -1,7 +1,5 @@
 """The `access` commands, which show, change and test the access table, and the `audit` command."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from datetime import datetime

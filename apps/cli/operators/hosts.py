@@ -1,9 +1,7 @@
 """Commands that take hosts out of service: cordon, drain, uncordon, gone, maintenance."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from typer import Argument, Option
 
@@ -33,11 +31,8 @@ from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.hosts import check_maintenance, is_ip, removal_error
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.moments import unix_time_s
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.explanations import Explanation
-    from mesos_actor.protocol.rows.hosts import HostRow
-
+lazy from mesos_actor.protocol.rows.explanations import Explanation
+lazy from mesos_actor.protocol.rows.hosts import HostRow
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
 Machines = Annotated[list[str], Argument(metavar="HOST...", help="Host names or IP addresses.")]

@@ -1,7 +1,5 @@
 """The commands `invite` and `join`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket
@@ -14,6 +12,7 @@ from typing import Annotated, Any
 
 import msgspec
 from typer import Argument, Option
+lazy import tomli_w
 
 from mesos_actor.apps.cli import contexts
 from mesos_actor.apps.cli.exit_status import Exit
@@ -38,6 +37,10 @@ from mesos_actor.runtime.config_values import host_and_port, master_addresses, n
 from mesos_actor.runtime.user_text import read_text
 from mesos_actor.runtime.work_directory import check_use
 from mesos_actor.transport.invitations import Joining, Token
+lazy from mesos_actor.apps.daemon.agent_assembly import isolation_of
+lazy from mesos_actor.apps.daemon.check import check
+lazy from mesos_actor.apps.daemon.ephemeral import find_end_us, own_work_dir, run_agent
+lazy from mesos_actor.apps.daemon.start_config import Lifetime, ProcessRole
 
 Uses = Annotated[int, number_option("How many hosts may join with the invitation.", 1, MAX_USES)]
 Expires = Annotated[float, seconds_option("How long the invitation is valid.", 1)]
@@ -233,10 +236,6 @@ def _join_as_agent(token: Token, masters: str, given: dict[str, Any], timeout_s:
 
 
 def _join_as_ephemeral(token: Token, masters: str, given: dict[str, Any], timeout_s: float, no_start: bool) -> None:
-    from mesos_actor.apps.daemon.agent_assembly import isolation_of
-    from mesos_actor.apps.daemon.ephemeral import find_end_us, own_work_dir, run_agent
-    from mesos_actor.apps.daemon.start_config import Lifetime
-
     if no_start or "key_dir" in given:
         fail("an ephemeral agent starts at once, and its key ends with it; leave out --no-start and --key-dir")
 
@@ -256,9 +255,6 @@ def _join_as_ephemeral(token: Token, masters: str, given: dict[str, Any], timeou
 
 def _check_host(config: StartConfig, *, is_service: bool = False, is_started_later: bool = False) -> None:
     """Exit if an agent with these settings could not work here, while the invitation is still unspent."""
-    from mesos_actor.apps.daemon.check import check
-    from mesos_actor.apps.daemon.start_config import ProcessRole
-
     without = ["keys", "masters", "settings"]  # the invitation brings the first two
     if is_started_later:  # `start` may be given other options
         without += ["isolation", "disk_image", "gpus"]
@@ -292,8 +288,6 @@ def _not_in_unit_config(given: dict[str, Any]) -> list[str]:
 
 def _start_service(settings: dict[str, Any] | None) -> None:
     """Enable and start the unit, after writing its file unless `settings` is None."""
-    import tomli_w
-
     if settings is not None:
         cgroup = {} if settings.get("isolation") == "process" else {"cgroup_root": TASKS_CGROUP}
         UNIT_CONFIG.parent.mkdir(exist_ok=True)

@@ -1,7 +1,5 @@
 """The `keys` commands, which list and revoke the registry's keys, and change a master's key directory."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The commands `masters`, `masters transfer`, `masters add`, `masters remove` and `finish-upgrade`."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from typing import Annotated, Any
@@ -22,6 +20,7 @@ from mesos_actor.runtime.clients.registry_client import MasterStatus, describe, 
 from mesos_actor.runtime.config_values import host_and_port, join_host_port, name_of
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity
+lazy from mesos_actor.features.results.shell import master_changes
 
 SILENT_MS = 2_000
 """The silence after which a follower counts as cut off or without a leader. A leader contacts followers many times a
@@ -221,8 +220,6 @@ def remove(
 
 
 def _change(cluster: Connection, master: str, adds: bool) -> None:
-    from mesos_actor.features.results.shell import master_changes
-
     name = join_host_port(*host_and_port("master", master))
     with activity("asking the leader") as doing:
         show = partial(setattr, doing, "text")

@@ -1,15 +1,14 @@
 """Commands for autoscaled pools of hosts: pool apply|list|show|remove, and demand."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from typer import Argument, Option
+lazy import tomli_w
 
 from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
 from mesos_actor.apps.cli.output import Column, fail, note, print_object, print_rows, printable
@@ -20,10 +19,11 @@ from mesos_actor.protocol.durations import exact_text
 from mesos_actor.protocol.messages.hosts import RemovePool
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection, new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.hosts import PoolHostRow, PoolRow
-    from mesos_actor.protocol.rows.queue import DemandRow
+lazy from mesos_actor.apps.cli.submission.apply import apply_as
+lazy from mesos_actor.features.job_client.file_kinds import FileKind
+lazy from mesos_actor.features.job_client.shell.submitting.applying import Options
+lazy from mesos_actor.protocol.rows.hosts import PoolHostRow, PoolRow
+lazy from mesos_actor.protocol.rows.queue import DemandRow
 
 Name = Annotated[str, Argument(metavar="NAME", help="The pool's name.")]
 
@@ -84,10 +84,6 @@ def apply(
 
     Example: mesos-actor pool apply spot.toml
     """
-    from mesos_actor.apps.cli.submission.apply import apply_as
-    from mesos_actor.features.job_client.file_kinds import FileKind
-    from mesos_actor.features.job_client.shell.submitting.applying import Options
-
     apply_as(FileKind.POOL, cluster, file, Options())
 
 
@@ -108,8 +104,6 @@ def list_pools(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
 def show(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """Show a pool's hosts and its current problem. Operators also see the pool's file."""
-    import tomli_w
-
     row = _find_pool(cluster, name)
     if as_json:
         print_object(row, as_json=True)

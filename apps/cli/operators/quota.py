@@ -1,9 +1,7 @@
 """Commands for the shares of roles: quota list|set|remove, weight."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
@@ -18,10 +16,7 @@ from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.validation.quotas import amounts_text
 from mesos_actor.runtime.connection import Connection, new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.cluster import QuotaRow
-
+lazy from mesos_actor.protocol.rows.cluster import QuotaRow
 
 RoleName = Annotated[str, Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
 

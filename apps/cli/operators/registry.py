@@ -1,7 +1,5 @@
 """Commands for the masters' replicated state: registry show|export|import."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd
@@ -30,6 +28,14 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity
 from mesos_actor.runtime.work_directory import HISTORY_FILE, REGISTRY_DIRECTORY, RESULTS_FILE, STORE_FILE
 from mesos_actor.transport.security import SERVICE_USER, key_file, load_keys, user_key_dir
+lazy from mesos_actor.actors.master_parts.state.secret_store import SecretStore
+lazy from mesos_actor.apps.backups.history import fetch_history, read_history, restore_history
+lazy from mesos_actor.apps.daemon.config import load_config
+lazy from mesos_actor.apps.daemon.release_file import RELEASE_FILE, close_to_older_releases, needs_migration
+lazy from mesos_actor.apps.daemon.start_config import own_hosts, own_master, role_of
+lazy from mesos_actor.apps.migrations.backup import export_unmigrated, migrate_backup
+lazy from mesos_actor.apps.migrations.directory import store_archives
+lazy from mesos_actor.raft.offline import export_directory, import_directory
 
 WORK_DIR_MODE = 0o711
 """The permissions of a work directory that `registry import` creates."""
@@ -222,8 +228,6 @@ def export(
     """
     if work_dir and stale:
         raise BadParameter("--stale asks a running master, --work-dir reads a stopped one; give one of them")
-    from mesos_actor.apps.backups.history import fetch_history, read_history
-
     if work_dir:
         place = _find_registry(Path(work_dir).expanduser().absolute())
         backup = _from_directory(place)
@@ -255,10 +259,6 @@ def _find_registry(work_dir: Path) -> Path:
 
 
 def _from_directory(place: Path) -> Backup:
-    from mesos_actor.apps.daemon.release_file import needs_migration
-    from mesos_actor.apps.migrations.backup import export_unmigrated
-    from mesos_actor.raft.offline import export_directory
-
     export_from = export_unmigrated if needs_migration(place.parent) else export_directory
     backup, lost = export_from(place, int(time.time() * 1_000_000))
     if lost:
@@ -349,14 +349,6 @@ def import_(
     Example, on each of three hosts:
       mesos-actor registry import saved.json --work-dir /var/lib/mesos-actor --config /etc/mesos-actor/master.toml
     """
-    from mesos_actor.apps.backups.history import restore_history
-    from mesos_actor.apps.daemon.config import load_config
-    from mesos_actor.apps.daemon.release_file import close_to_older_releases
-    from mesos_actor.apps.daemon.start_config import own_hosts, own_master, role_of
-    from mesos_actor.apps.migrations.backup import migrate_backup
-    from mesos_actor.apps.migrations.directory import store_archives
-    from mesos_actor.raft.offline import import_directory
-
     options = {"masters": masters, "as": role_as, "port": port, "advertise": advertise, "config": config}
     settings = load_config({**options, "work_dir": work_dir, "key_dir": key_dir})
     own = own_hosts(settings.masters)
@@ -397,8 +389,6 @@ def import_(
 
 def _check_key(backup: Backup, key_dir: Path | None, accepts_new_key: bool) -> None:
     """Raise InvalidInput unless the master has the backup's key. `key_dir` is None for a master without security."""
-    from mesos_actor.actors.master_parts.state.secret_store import SecretStore
-
     wanted = next(record.key_fingerprint for record in backup.records if isinstance(record, ClusterRecord))
     if not wanted:
         return
@@ -428,8 +418,6 @@ def _check_key(backup: Backup, key_dir: Path | None, accepts_new_key: bool) -> N
 def _new_stores(directory: Path) -> Iterator[list[Path]]:
     """Yield what an import makes beside the registry. If the block fails, that is removed, so that the import can be
     repeated."""
-    from mesos_actor.apps.daemon.release_file import RELEASE_FILE
-
     folders = [(directory / name).parent for name in (HISTORY_FILE, RESULTS_FILE)]
     if taken := next(filter(Path.exists, folders), None):
         raise refused("work_dir", str(taken), "exists", "move it away, or import into a new directory")

@@ -1,7 +1,5 @@
 """The `reload` command, which makes masters and agents read their configuration files again."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated
 

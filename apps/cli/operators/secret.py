@@ -1,7 +1,5 @@
 """The `secret` commands."""
 
-from __future__ import annotations
-
 import getpass
 import sys
 from typing import Annotated
@@ -18,6 +16,8 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
 from mesos_actor.runtime.connection import Connection, new_id
+lazy from mesos_actor.features.job_client.shell import jobs
+lazy from mesos_actor.features.jobs.specs.definition import secrets_of
 
 Name = Annotated[str, Argument(metavar="NAME", help="The secret's name, which is also its file name in a task.")]
 OfRole = Annotated[
@@ -63,9 +63,6 @@ def remove(
 
 def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
     """The jobs whose tasks get this secret: those of its role, and of roles below that have none of its name."""
-    from mesos_actor.features.job_client.shell import jobs
-    from mesos_actor.features.jobs.specs.definition import secrets_of
-
     holders = [row["role"] for row in cluster.query("secrets") if row["name"] == name]
     users = []
     for row in cluster.query("frameworks"):

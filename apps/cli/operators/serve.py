@@ -1,7 +1,5 @@
 """The commands `start`, `stop` and `init`."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys
@@ -15,6 +13,18 @@ from mesos_actor.apps.cli.options import Masters, seconds_option
 from mesos_actor.apps.cli.output import fail
 from mesos_actor.apps.terminal.signatures import keyword, set_parameters
 from mesos_actor.runtime.progress import activity
+lazy from mesos_actor.actors.master_parts.problems.problem import counted, named
+lazy from mesos_actor.apps.cli.operators.keys import register_secret
+lazy from mesos_actor.apps.cli.views.start_check import print_check
+lazy from mesos_actor.apps.daemon.config import load_config
+lazy from mesos_actor.apps.daemon.greeting import OPENED_FILE
+lazy from mesos_actor.apps.daemon.start_config import KINDS, own_hosts, own_master, role_of
+lazy from mesos_actor.apps.daemon.startup import run
+lazy from mesos_actor.apps.daemon.stopping import end_daemon, end_tasks
+lazy from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.runtime.system.zygote import show_as
+lazy from mesos_actor.runtime.work_directory import STORE_FILE, check_owner, daemon_in
+lazy from mesos_actor.transport.security import create_client_key, create_cluster_key, user_key_dir
 
 SWITCH = "switch"
 """The marker in START_OPTIONS for an option without a value."""
@@ -142,10 +152,6 @@ def start(**options: Any) -> None:
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --initialize
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --resources 'cpus:8;mem:16GiB' --attributes rack:r1
     """
-    from mesos_actor.apps.daemon.config import load_config
-    from mesos_actor.apps.daemon.start_config import KINDS, own_hosts, own_master, role_of
-    from mesos_actor.runtime.work_directory import daemon_in
-
     check = options.pop("check")
     ready_file = options.pop("ready_file")
     given = {name: value for name, value in options.items() if value is not None and value is not False}
@@ -155,8 +161,6 @@ def start(**options: Any) -> None:
     if part.role != "agent":
         own_master(checked, part, own)
     if check:
-        from mesos_actor.apps.cli.views.start_check import print_check
-
         print_check(checked, part)
         return
     if pid := daemon_in(directory := checked.directory(part.role)):
@@ -172,8 +176,6 @@ def start(**options: Any) -> None:
 
 def _become_daemon(options: dict[str, Any]) -> NoReturn:
     """Run the daemon in this process, which has many of its imports already. `stop` knows it by its command line."""
-    from mesos_actor.runtime.system.zygote import show_as
-
     sys.stdout.flush()
     sys.stderr.flush()
     command = [sys.executable, "-m", "mesos_actor.apps.daemon", json.dumps(options)]
@@ -181,8 +183,6 @@ def _become_daemon(options: dict[str, Any]) -> NoReturn:
         show_as(command)
     except OSError:
         os.execv(sys.executable, command)
-    from mesos_actor.apps.daemon.startup import run
-
     sys.exit(run(options))
 
 
@@ -207,13 +207,6 @@ def stop(
     take the work over at once. Nothing is deleted: at the next `start`, services, cron jobs and unfinished batches go
     on. To have a service's instances replaced before they stop, use `drain` first.
     """
-    from mesos_actor.actors.master_parts.problems.problem import counted, named
-    from mesos_actor.apps.daemon.config import load_config
-    from mesos_actor.apps.daemon.greeting import OPENED_FILE
-    from mesos_actor.apps.daemon.start_config import KINDS
-    from mesos_actor.apps.daemon.stopping import end_daemon, end_tasks
-    from mesos_actor.runtime.work_directory import STORE_FILE, check_owner
-
     if role_as not in (None, "master", "agent"):
         raise BadParameter(f"--as: {role_as!r} is neither master nor agent")
 
@@ -281,14 +274,9 @@ def init(
     With --sasl, make a secret for Mesos' native scheduler driver. The masters also need the secret itself: run this on
     one master, and copy authorized/NAME.sasl to the others.
     """
-    from mesos_actor.transport.security import create_client_key, create_cluster_key, user_key_dir
-
     if (principal := sasl if http is None else http) is not None:
         if client or None not in (http, sasl):
             raise BadParameter("give either --http or --client or --sasl")
-        from mesos_actor.apps.cli.operators.keys import register_secret
-        from mesos_actor.runtime.connection import Connection
-
         print(
             register_secret(Connection(masters, key_dir), principal, "sasl" if http is None else "http", expires or 0)
         )

@@ -1,7 +1,5 @@
 """The commands `team show|add|remove`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Commands for default and maximum time limits: time-limit list|set|remove."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import convert

@@ -1,7 +1,5 @@
 """`volume move`: checks what only a service's definition can tell, sends the request, and shows the progress."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,10 +1,8 @@
 """Commands for reservations and persistent volumes."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from typer import Argument, Option
@@ -23,10 +21,8 @@ from mesos_actor.protocol.resources import operations
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.resources.text import milli_of, scalar_text
 from mesos_actor.runtime.connection import Connection, new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.hosts import HostRow
-
+lazy from mesos_actor.apps.cli.operators.volume_moves import move_volume
+lazy from mesos_actor.protocol.rows.hosts import HostRow
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, or an agent's id.")]
 ForRole = Annotated[str, Option("--role", metavar="ROLE", help="The role that the resources are reserved for.")]
@@ -234,8 +230,6 @@ def move(
     The tasks that use the volume are stopped while its files are copied. The other volumes of the same instance go
     along. The move continues if this command ends. To cancel a move, name the old host with --to.
     """
-    from mesos_actor.apps.cli.operators.volume_moves import move_volume
-
     rows = _volumes(cluster, host, volume_id=name, role=role)
     left_behind = {(row["role"], row.get("moved_from")) for row in rows}
     rows = [row for row in rows if (row["role"], row["agent_id"]) not in left_behind]

@@ -1,7 +1,5 @@
 """The command `what-if`: reads a log and the changes to try, replays it, and prints the result."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections import Counter
@@ -44,7 +42,7 @@ from mesos_actor.simulation.what_if.replay import JobOutcome, Replay
 from mesos_actor.simulation.what_if.report import PoolComparison, make_report
 from mesos_actor.simulation.what_if.workload import HostGroup, Size, Workload, parse_hosts
 
-Repeated = list[str] | None
+type Repeated = list[str] | None
 EXPORTED_COLUMNS: Columns = {
     "source": str,
     "user": str,

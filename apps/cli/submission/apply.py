@@ -1,7 +1,5 @@
 """`mesos-actor apply`, for a file of any kind or a folder."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The schedulers of `mesos-actor run`, which show a batch's output and progress while it runs."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -9,7 +7,6 @@ import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -41,14 +38,13 @@ from mesos_actor.protocol.task_state import Notice, Reason
 from mesos_actor.protocol.validation.output_limit import MAX_FILE_BYTES
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import Activity, activity
+lazy from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal
+lazy from mesos_actor.apps.cli.views.queue_view import queue_text
+lazy from mesos_actor.features.job_client.shell.outputs.fetching import AttemptOutput, declared_parts
+lazy from mesos_actor.protocol.messages.questions import QueryResult
+lazy from mesos_actor.protocol.rows.queue import QueueRow
+lazy from mesos_actor.protocol.rows.tasks import LocatedTask
 lazy from mesos_actor.protocol.suggestions import command
-
-if TYPE_CHECKING:
-    from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal
-    from mesos_actor.features.job_client.shell.outputs.fetching import AttemptOutput
-    from mesos_actor.protocol.messages.questions import QueryResult
-    from mesos_actor.protocol.rows.queue import QueueRow
-    from mesos_actor.protocol.rows.tasks import LocatedTask
 
 NO_MASTER = "no-master"
 """Timer that aborts the run if no master registers the framework."""
@@ -245,8 +241,6 @@ class Foreground(InstanceScheduler):
         """Report the job's place in the queue. The progress line follows every change. A log gets a line only for a new
         reason.
         """
-        from mesos_actor.apps.cli.views.queue_view import queue_text
-
         self._activity.text = queue_text(row, self.now_s)
         if row["reason"] != self._told_reason:
             self._told_reason = row["reason"]
@@ -328,8 +322,6 @@ class Foreground(InstanceScheduler):
             self.output_lost = True
             tell(f"{location.task_id} has finished, but its sandbox is not known; see: mesos-actor logs")
         elif attempt.status is not None and self.task_spec.output_files:
-            from mesos_actor.features.job_client.shell.outputs.fetching import declared_parts
-
             status = attempt.status
             task: LocatedTask = {
                 "task_id": status.task_id,
@@ -532,8 +524,6 @@ class Interactive(Foreground):
         super().output_arrived(index, attempt, stream, chunk)
 
     def _terminal_of(self, task_id: TaskId) -> TaskTerminal:
-        from mesos_actor.apps.cli.submission.task_terminal import TaskTerminal
-
         if task_id not in self._terminals:
             for earlier in self._terminals.values():
                 earlier.detach()

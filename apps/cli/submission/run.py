@@ -1,7 +1,5 @@
 """`mesos-actor run`: runs a batch in the foreground, shows its output and exits with its status."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os
@@ -10,7 +8,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from msgspec.structs import replace
 from typer import Argument, Option
@@ -42,9 +40,8 @@ from mesos_actor.protocol.passed_variables import left_at_home_note
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.session import run
-
-if TYPE_CHECKING:
-    pass
+lazy from mesos_actor.features.job_client.shell.finding.names import job_id
+lazy from mesos_actor.features.job_client.shell.outputs.fetching import fetch_declared
 
 LITTLE_MEM_MIB = 32
 """The memory with which `run` tests whether memory is what keeps a task from starting."""
@@ -149,8 +146,6 @@ def _check_answered(batch: Foreground) -> None:
 def _fetch_declared_files(batch: Foreground, cluster: Connection) -> None:
     if not batch.declared or batch.left:
         return
-    from mesos_actor.features.job_client.shell.outputs.fetching import fetch_declared
-
     if batch.interrupted:  # the hint on how to run the rest leaves these instances out
         tell("fetching the files of the finished instances; Ctrl-C leaves at once")
     cluster = cluster._replace(failover_timeout_s=batch.failover_timeout_s)
@@ -196,8 +191,6 @@ def run_command(
     """
     written = given(command or [])
     if "parent" in written:
-        from mesos_actor.features.job_client.shell.finding.names import job_id
-
         written["parent"] = job_id(cluster, written["parent"])
 
     is_typed = interactive and given.keywords["terminal"]

@@ -1,7 +1,5 @@
 """The command `mesos-actor slurm install`, which installs our versions of Slurm's commands."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from pathlib import Path
@@ -11,6 +9,7 @@ from typer import Argument
 
 from mesos_actor.apps.cli.options import Subcommands
 from mesos_actor.apps.cli.output import fail, note
+lazy from mesos_actor.features.slurm.shell.commands import COMMANDS, is_ours, write_commands
 
 
 def install(
@@ -21,8 +20,6 @@ def install(
     Programs that find these commands treat this cluster as a Slurm cluster. A real Slurm's commands are never replaced.
     To uninstall, delete the files.
     """
-    from mesos_actor.features.slurm.shell.commands import COMMANDS, is_ours, write_commands
-
     directory = directory.expanduser().absolute()
     for path in (directory / name for name in COMMANDS):
         if (path.exists() or path.is_symlink()) and not is_ours(str(path)):

@@ -1,7 +1,5 @@
 """`mesos-actor submit`, which makes a batch of a file, of its options, or of what an earlier batch has left."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Annotated
@@ -36,6 +34,10 @@ from mesos_actor.features.job_client.shell.submitting.batches import (
 )
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.features.job_client.shell.finding.names import find_job
+lazy from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+lazy from mesos_actor.features.job_client.shell.submitting.reruns import draft_of_rerun
+lazy from mesos_actor.runtime.user_text import name_of, read_argument
 
 
 def _draft_of_options(given: GivenOptions, words: list[str]) -> Draft:
@@ -44,9 +46,6 @@ def _draft_of_options(given: GivenOptions, words: list[str]) -> Draft:
 
 
 def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, word: str, whole: Draft | None) -> Draft:
-    from mesos_actor.features.job_client.shell.finding.names import find_job
-    from mesos_actor.features.job_client.shell.submitting.reruns import draft_of_rerun
-
     changes = whole or changed_fields(line, given)
     indexes = given.keywords["indexes"] if is_typed(line, "indexes") else None
     job = cluster.ask(partial(find_job, word=word))
@@ -55,8 +54,6 @@ def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, wor
 
 def _draft_of_file(cluster: Connection, line: Context, given: GivenOptions, name: str, *, is_rerun: bool) -> Draft:
     """Read a job file. Standard input may hold a list of commands instead."""
-    from mesos_actor.runtime.user_text import name_of, read_argument
-
     if name != FROM_INPUT:
         refuse_task_options(line, given, is_rerun=is_rerun)
     text = read_argument(name)
@@ -65,8 +62,6 @@ def _draft_of_file(cluster: Connection, line: Context, given: GivenOptions, name
         if not is_spec(text):
             return _draft_of_options(partial(given, each=True), [ITEMS, *command_lines(text)])
         refuse_task_options(line, given, is_rerun=is_rerun)
-
-    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 
     return draft_of_source(cluster, JobFile(Path(name), text), given.keywords["role"], is_rerun=is_rerun)
 

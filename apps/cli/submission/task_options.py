@@ -5,7 +5,8 @@ import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from inspect import Parameter
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
+lazy import tomllib
 
 from typer import BadParameter, Context, Option
 
@@ -15,9 +16,13 @@ from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, MAX_STEM_CHA
 from mesos_actor.features.jobs.specs.placeholders import RUN_ITEM
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import plain_name
-
-if TYPE_CHECKING:
-    from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell
+lazy from mesos_actor.features.job_client.shell.admitting.configuration import literal_words
+lazy from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell, describe_shell
+lazy from mesos_actor.features.job_client.shell.admitting.own_variables import ALL
+lazy from mesos_actor.protocol.validation.limit_text import limit_pairs
+lazy from mesos_actor.protocol.variables import as_typed
+lazy from mesos_actor.runtime.own_process import umask
+lazy from mesos_actor.runtime.user_text import read_argument
 
 ITEMS = ":::"
 """The separator on a command line after which each word is an item, as in GNU parallel."""
@@ -135,16 +140,12 @@ def passed_names(given: GivenOptions) -> list[str]:
     """Return the names of the user's variables that the options pass on."""
     names = [text for text in given.keywords["env"] or () if "=" not in text]
     if given.keywords["env_all"]:
-        from mesos_actor.features.job_client.shell.admitting.own_variables import ALL
-
         names.append(ALL)
     return names
 
 
 def shell_of(given: GivenOptions, batch: dict[str, Any]) -> OwnShell | None:
     """Return what a typed command takes along from the user's shell; None if it is to be self-contained."""
-    from mesos_actor.features.job_client.shell.admitting.own_shell import describe_shell
-
     (group,) = batch["task"]
     if given.keywords["no_env"] or group.get("container", {}).get("image"):
         return None
@@ -431,10 +432,6 @@ def batch_from_options(
     ] = None,
 ) -> dict[str, Any]:
     """Build a batch with one group, in the format of a spec file."""
-    from mesos_actor.features.job_client.shell.admitting.configuration import literal_words
-    from mesos_actor.protocol.validation.limit_text import limit_pairs
-    from mesos_actor.protocol.variables import as_typed
-
     container: dict[str, Any] = {
         "image": image,
         "volumes": volume,
@@ -537,8 +534,6 @@ def batch_from_options(
 
 def _shells_keys(group: dict[str, Any], *, no_env: bool, env_all: bool) -> dict[str, str]:
     """Return the keys that a group gets from the user's shell."""
-    from mesos_actor.runtime.own_process import umask
-
     if no_env and env_all:
         raise BadParameter("--env-all passes on your variables, and --no-env does not; give only one of them")
     is_decided = no_env or "umask" in group or group.get("container", {}).get("image")
@@ -547,8 +542,6 @@ def _shells_keys(group: dict[str, Any], *, no_env: bool, env_all: bool) -> dict[
 
 def _add_keys(group: dict[str, Any], texts: list[str]) -> None:
     """Add the keys of `--key`. A value is TOML, or else a text, which so needs no second pair of quotes."""
-    import tomllib
-
     for text in texts:
         path, equals, written = text.partition("=")
         if not equals:
@@ -600,8 +593,6 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from mesos_actor.runtime.user_text import read_argument
-
         text = read_argument(FROM_INPUT)
         items = item_lines(text) if command else command_lines(text)
     if not items:

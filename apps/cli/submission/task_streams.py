@@ -9,8 +9,6 @@ A line is printed once it is complete. A progress bar, which rewrites its line w
 once every SHOW_AGAIN_S. An unterminated line is split at MAX_LINE_BYTES, so memory use is bounded.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

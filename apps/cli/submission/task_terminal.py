@@ -4,8 +4,6 @@ The output arrives twice: quickly through an attachment, and completely through 
 before and after the attachment. Each byte is shown from whichever has it first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

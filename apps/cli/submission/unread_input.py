@@ -4,8 +4,6 @@ Input that `submit` merely inherits is somebody else's, such as the list of a `w
 somebody else's once a part of it was read. A pipe is somebody else's if the process that has started us reads it too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,24 +1,19 @@
 """The columns of `agents`, `frameworks`, `tasks`, `offers` and `why`, and texts about the state of a job."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import Any
 
 from mesos_actor.apps.terminal.cells import Quantity, age, amount, duration, usage
-from mesos_actor.apps.terminal.table import WIDE, Column, RowT
+from mesos_actor.apps.terminal.table import WIDE, Column, Row
 from mesos_actor.features.jobs.summary import submitted_kind
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.resources.text import amount_text, scalars
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.cluster import OfferRow
-    from mesos_actor.protocol.rows.explanations import HostRefusal
-    from mesos_actor.protocol.rows.hosts import HostRow
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.protocol.rows.cluster import OfferRow
+lazy from mesos_actor.protocol.rows.explanations import HostRefusal
+lazy from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 OWN_COLUMNS = {"cpus": 0, "mem": 0, "gpus": 1, "disk": 4}
 """The resources that have a column of their own, and its `optional` rank."""
@@ -33,7 +28,7 @@ def amounts(resources: Mapping[str, float | str]) -> str:
     return ";".join(texts)
 
 
-def resource_columns(
+def resource_columns[RowT: Row = Any](
     part_of: Callable[[RowT], Mapping[str, float | str] | None],
     total_of: Callable[[RowT], Mapping[str, float | str]] | None = None,
     rank: int = 0,

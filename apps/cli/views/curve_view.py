@@ -1,11 +1,8 @@
 """Tasks' usage over time in a terminal: the sparklines of `show`, and the lines of `why` about idle tasks."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 from functools import reduce
-from typing import TYPE_CHECKING
 
 from mesos_actor.apps.terminal.cells import duration, printable, size
 from mesos_actor.apps.terminal.style import Style
@@ -13,9 +10,7 @@ from mesos_actor.features.curves.shell.reading import read_curves
 from mesos_actor.protocol.curves import Curve, Point, merge_points
 from mesos_actor.protocol.resources.text import scalars
 from mesos_actor.runtime.client import Client
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 COLUMNS = 30
 """The width of a sparkline, in characters."""

@@ -2,13 +2,10 @@
 measurements.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -41,15 +38,25 @@ from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.resources.text import scalars
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
+lazy from mesos_actor.actors.master_parts.problems.problem import counted, named
+lazy from mesos_actor.apps.cli.views.curve_view import curve_lines
+lazy from mesos_actor.apps.cli.views.top_view import read_usage
+lazy from mesos_actor.features.curves.shell.reading import choose_drawn, read_curves
+lazy from mesos_actor.features.dns.shell.endpoints import read_endpoints
+lazy from mesos_actor.features.job_client.shell.finding.report import read_report
+lazy from mesos_actor.features.job_client.shell.outputs.kept_files import describe_files
+lazy from mesos_actor.features.job_client.shell.outputs.output_files import lost_instances
+lazy from mesos_actor.features.jobs.report.origin import rerun_command
+lazy from mesos_actor.features.jobs.report.record import JobReport
+lazy from mesos_actor.protocol.curves import Curve
+lazy from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
+lazy from mesos_actor.protocol.rows import Amounts
+lazy from mesos_actor.protocol.rows.explanations import Description, KeptFiles
+lazy from mesos_actor.protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob, ScaleState
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 lazy from mesos_actor.protocol.suggestions import command
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.report.record import JobReport
-    from mesos_actor.protocol.rows import Amounts
-    from mesos_actor.protocol.rows.explanations import Description, KeptFiles
-    from mesos_actor.protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob, ScaleState
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.runtime.clients.removal_text import utc_text
+lazy from mesos_actor.runtime.fan_out import fan_out
 
 MAX_TASKS = 10
 """The most tasks of a job that `show` lists."""
@@ -177,8 +184,6 @@ async def describe_task(client: Client, target: JobTarget) -> Description:
 
 async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobReport]:
     """Return the job's report, and what `show` adds to it: the present use, the addresses, and the files."""
-    from mesos_actor.features.job_client.shell.finding.report import read_report
-
     report = await read_report(client, job)
     if kind_of(job) == "cron":
         listed, *runs = await with_history(client, [job, *(await runs_of(client, job))[-MAX_TASKS:]])
@@ -206,9 +211,6 @@ async def describe_job(client: Client, job: JobRow) -> tuple[Description, JobRep
 
 async def _describe(client: Client, job: JobRow, tasks: list[TaskRow], older: Sequence[TaskRow] = ()) -> Description:
     """Describe a job with its tasks. Of the `older` tasks, only the files count."""
-    from mesos_actor.features.curves.shell.reading import choose_drawn, read_curves
-    from mesos_actor.features.job_client.shell.outputs.kept_files import describe_files
-
     (listed,) = await with_history(client, [job])
     description: Description = {"job": listed, "tasks": tasks, "addresses": []}
     if live := list(filter(is_live, tasks)):
@@ -224,8 +226,6 @@ async def _add_last_crash(client: Client, description: Description) -> None:
     """Add the last crashed instance to the description. The instance that has crashed shows a leak best, but its
     replacement has taken its place among the tasks.
     """
-    from mesos_actor.features.curves.shell.reading import read_curves
-
     match = {"framework_id": description["job"]["framework_id"], "state": "FAILED"}
     for task in await locate_tasks(client, await read_history(client, "tasks", match, 1)):
         description["last_crashed"] = task
@@ -233,9 +233,6 @@ async def _add_last_crash(client: Client, description: Description) -> None:
 
 
 async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
-    from mesos_actor.apps.cli.views.top_view import read_usage
-    from mesos_actor.runtime.fan_out import fan_out
-
     agents = await read_hosts(client, {task["agent_id"] for task in tasks})
     answers = await fan_out(agents, lambda agent: read_usage(client, agent))
     usage = {row["container_id"]: row for rows in answers for row in rows or ()}
@@ -249,8 +246,6 @@ async def _add_present_use(client: Client, tasks: Sequence[TaskRow]) -> None:
 
 
 async def _read_addresses(client: Client, job: JobRow, tasks: Sequence[TaskRow]) -> list[str]:
-    from mesos_actor.features.dns.shell.endpoints import read_endpoints
-
     try:
         ready = (await read_endpoints(client, job["framework_id"])).endpoints
     except NotFound:  # the job has ended, and its tasks are stopping
@@ -261,11 +256,7 @@ async def _read_addresses(client: Client, job: JobRow, tasks: Sequence[TaskRow])
 
 
 async def _add_lost_results(client: Client, description: Description, attempts: Sequence[JobRow]) -> None:
-    from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
-
     if OUTPUT_LABEL in description["job"]["labels"]:
-        from mesos_actor.features.job_client.shell.outputs.output_files import lost_instances
-
         with contextlib.suppress(InvalidInput):  # not everybody who sees a job may read its files
             lost = await lost_instances(client, attempts)
             description["lost_results"] = sum(map(len, lost.values()))
@@ -305,10 +296,6 @@ def print_job(found: Description, report: JobReport) -> None:
 
 
 def _print_curves(found: Description) -> None:
-    from mesos_actor.apps.cli.views.curve_view import curve_lines
-    from mesos_actor.features.curves.shell.reading import choose_drawn
-    from mesos_actor.protocol.curves import Curve
-
     crashed = [found["last_crashed"]] if "last_crashed" in found else []
     drawn = {task["task_id"]: task for task in (*crashed, *choose_drawn(found["tasks"]))}
     for task in drawn.values():
@@ -321,8 +308,6 @@ def _print_fields(fields: dict[str, str], found: Description, measured: str) -> 
     if "files" in found:
         fields |= _file_fields(found["files"])
     if lost := found.get("lost_results"):
-        from mesos_actor.features.jobs.report.origin import rerun_command
-
         rerun = rerun_command(found["job"])
         fields["lost files"] = f"those of {lost:,} instances; run them with: {rerun}"
     fields["measured"] = measured
@@ -335,15 +320,11 @@ def _killed_processes(tasks: Sequence[TaskRow]) -> str:
     if not harmed:
         return ""
 
-    from mesos_actor.actors.master_parts.problems.problem import counted, named
-
     count = sum(task.get("oom_kills", 0) for task in tasks)
     return f"{counted(count, 'process', 'processes')} for lack of memory, in the running task {named(harmed, 1)}"
 
 
 def _file_fields(files: KeptFiles) -> dict[str, str]:
-    from mesos_actor.runtime.clients.removal_text import utc_text
-
     fields = {}
     if "kept_until_us" in files:
         kept = "kept at least" if "unfetched" in files else "kept"

@@ -1,17 +1,12 @@
 """A job's place in the queue in words, and the columns of `shares`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.apps.cli.views.columns import resource_columns
 from mesos_actor.apps.terminal.cells import Quantity, duration, percent
 from mesos_actor.apps.terminal.table import Column
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.queue import QueueRow, ShareRow
+lazy from mesos_actor.protocol.rows.queue import QueueRow, ShareRow
 
 MAX_NAMED_HOSTS = 3
 """The most hosts that the text about an expected start names."""

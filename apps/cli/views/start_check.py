@@ -1,7 +1,5 @@
 """The output of `start --check`."""
 
-from __future__ import annotations
-
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.output import Column, fail, print_rows
 from mesos_actor.apps.daemon.check import check

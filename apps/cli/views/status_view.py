@@ -1,10 +1,7 @@
 """The command `status`: problems, the leader, counts, and a bar for each resource."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import CLUSTER, AsJson
@@ -16,11 +13,9 @@ from mesos_actor.apps.terminal.table import VIEW
 from mesos_actor.features.jobs.summary import away_text
 from mesos_actor.protocol.resources.text import scalars
 from mesos_actor.runtime.connection import Connection
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.cluster import StatusRow
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.cluster import StatusRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 
 def problem_lines(status: StatusRow, style: Style = PLAIN) -> Iterator[str]:

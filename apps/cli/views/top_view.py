@@ -1,14 +1,12 @@
 """The view of `mesos-actor top`: samples the agents' resource usage, and draws it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal
 import sys
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mesos_actor.apps.terminal import screen
 from mesos_actor.apps.terminal.cells import Quantity, cpu_time, size, usage
@@ -21,11 +19,8 @@ from mesos_actor.runtime.clients import agent_client
 from mesos_actor.runtime.fan_out import fan_out
 from mesos_actor.runtime.loop_signals import loop_signals
 from mesos_actor.runtime.progress import activity
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.hosts import HostRow
-
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.hosts import HostRow
 
 MAX_SILENT = 5
 """Limit on the unresponsive agents that are named."""

@@ -1,7 +1,5 @@
 """The report that `what-if` prints: a headline, charts, and tables of waits."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.apps.terminal.cells import duration, number, percent, printable

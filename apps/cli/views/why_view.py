@@ -1,12 +1,9 @@
 """The text of `mesos-actor why`."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.actors.master_parts.problems.problem import counted
 from mesos_actor.apps.cli.events import event_texts, holder_text, local_time
@@ -20,13 +17,10 @@ from mesos_actor.features.jobs.summary import AGAIN_LABEL, RESTORE_ADVICE, count
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.explanations import ExplainedJob, Explanation, HostRefusal
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.explanations import ExplainedJob, Explanation, HostRefusal
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_FETCHES = 3
 """The most hosts and fetches that are named for the tasks that have not started yet."""

@@ -1,7 +1,5 @@
 """The example on one host. It exits with an error at the first wrong result."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A team's member runs the example from her laptop, on two hosts of which one loses power half-way. Needs root."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

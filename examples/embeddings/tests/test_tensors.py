@@ -1,7 +1,5 @@
 """A tensor arrives as it was and without the rest of its storage, as an argument, a result or in an exception."""
 
-from __future__ import annotations
-
 import io
 import pickle
 from collections.abc import Callable

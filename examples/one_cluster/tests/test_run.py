@@ -1,7 +1,5 @@
 """The example as a user starts it. It checks its own results."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The example as its README runs it."""
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The example with its real model, on two agents. Needs the internet."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -3,8 +3,6 @@
 scripts/release/try-integrations slurm -- -k NAME
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ are pickled by the caller, results by the worker; in between they are opaque byt
 code when it is unpickled: use it only with a cluster whose agents you trust with your account.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import sys
@@ -18,7 +16,7 @@ from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar, Unpack
+from typing import Any, Unpack
 
 import msgspec
 
@@ -79,9 +77,6 @@ WORKER_MODULE = "mesos_actor.call_worker"
 """The module that an agent runs as a worker of calls."""
 WORKER_MEM_MB = 64
 """A worker's memory overhead: a Python interpreter with our transport and cloudpickle."""
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class ClusterExecutor(Executor):
@@ -238,7 +233,7 @@ class ClusterExecutor(Executor):
         # Close when the executor is garbage collected. Interpreter exit is handled separately, and earlier.
         weakref.finalize(self, calls.close).atexit = False
 
-    def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> CallFuture[R]:
+    def submit[**P, R](self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> CallFuture[R]:
         """Schedule `fn(*args, **kwargs)` on the cluster. Blocks while `max_pending` calls are unfinished.
 
         Example:
@@ -315,7 +310,7 @@ class ClusterExecutor(Executor):
             return self._calls.failed(error)
         return self._calls.submit(content)
 
-    def map(
+    def map[R](
         self,
         fn: Callable[..., R],
         *iterables: Iterable[Any],
@@ -413,7 +408,7 @@ def _schedule(dialer: LaneDialer | None, watchdog: Watchdog, framework: Callable
             dialer.close()
 
 
-def _unchunked(chunks: Iterator[list[R]]) -> Iterator[R]:
+def _unchunked[R](chunks: Iterator[list[R]]) -> Iterator[R]:
     """Yield the results of all chunks, and keep none that was yielded."""
     for chunk in chunks:
         chunk.reverse()

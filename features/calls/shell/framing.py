@@ -1,7 +1,5 @@
 """The framing of messages on the stream socket of a lane task."""
 
-from __future__ import annotations
-
 import os
 
 HEADER_BYTES = 4

@@ -5,8 +5,6 @@ thread; on the lane it wakes nine threads. It needs no journal. If the process c
 call, Linux reports ECONNRESET, and otherwise the end of the stream (unix(7)).
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os
@@ -19,7 +17,7 @@ from concurrent.futures import BrokenExecutor, CancelledError, Future
 from concurrent.futures._base import PENDING, RUNNING
 from concurrent.futures.process import BrokenProcessPool
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -46,6 +44,7 @@ from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.clients.client_thread import ClientThread
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop_signals import ends_by_interrupt
+lazy from mesos_actor.isolation.inside import open_inside
 
 MAX_LOCAL_CALL_BYTES = 32 << 10
 """Limit on a call that takes the channel. It fits into the socket's buffer, so `submit` never waits for the process."""
@@ -58,8 +57,6 @@ def result_file(address: LaneAddress, name: str, flags: int) -> Iterator[int]:
     """Open a file in the results directory of a worker on this host. Raises OSError if it is not visible here."""
     if address.boot_id != own_boot_id():
         raise FileNotFoundError(f"the worker at {address.endpoint} is on another host")
-    from mesos_actor.isolation.inside import open_inside
-
     with contextlib.ExitStack() as descriptors:
         directory = os.open(address.results_path, os.O_PATH | os.O_DIRECTORY)
         descriptors.callback(os.close, directory)
@@ -137,7 +134,7 @@ class LocalChannel:
                 thread = threading.Thread(target=self._read, args=(made,), name=task_id)
                 thread.start()
                 on_error.pop_all()
-        except (OSError, RuntimeError):  # another user's worker, or a limit here: the lane serves it
+        except OSError, RuntimeError:  # another user's worker, or a limit here: the lane serves it
             return None
         self.threads = [*filter(threading.Thread.is_alive, self.threads), thread]
         return made
@@ -226,10 +223,8 @@ YIELD_CALLS = 64
 """`submit` releases the GIL each time that this many more calls are unfinished. Otherwise the scheduler would wait 5 ms
 for the GIL after each system call, and no call would start until a loop of submissions has ended."""
 
-R = TypeVar("R")
 
-
-class CallFuture(Future[R]):
+class CallFuture[R](Future[R]):
     """The future of a call that was submitted to a `ClusterExecutor`."""
 
     task_id: str = ""

@@ -1,7 +1,5 @@
 """Writes the result of a call of `keep` into the host's store, from the call's own process. That is its only copy."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

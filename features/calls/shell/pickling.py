@@ -1,7 +1,5 @@
 """Pickles calls for `ClusterExecutor`, and reuses the pickle of a function that has not changed."""
 
-from __future__ import annotations
-
 import pickle
 import sys
 import time
@@ -9,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
 from functools import cache, partial
 from types import FunctionType, SimpleNamespace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.workers.shell.modules import OwnModules
@@ -32,8 +30,7 @@ MAX_CACHED_BYTES = 128 << 10
 CACHE_S = 0.1
 """A cached function is pickled again after this time, which also notices reloaded modules."""
 
-R = TypeVar("R")
-PickleCall = Callable[[tuple[Any, ...], dict[str, Any]], CallContent]
+type PickleCall = Callable[[tuple[Any, ...], dict[str, Any]], CallContent]
 """Pickles a call of one function with these arguments."""
 
 
@@ -189,6 +186,6 @@ def pickled_initializer(
     return parcel
 
 
-def apply_to_chunk(fn: Callable[..., R], chunk: list[tuple[Any, ...]]) -> list[R]:
+def apply_to_chunk[R](fn: Callable[..., R], chunk: list[tuple[Any, ...]]) -> list[R]:
     """Return the result of `fn` for each tuple of arguments. Runs in the worker."""
     return [fn(*items) for items in chunk]

@@ -4,8 +4,6 @@ Each pickle of such a program has its own copy of the script's globals. After an
 share one namespace instead, and no call's pickle overwrites what the initializer has used.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -5,8 +5,6 @@ Started by the worker as `python -m mesos_actor.features.calls.shell.process FD`
 signals, `os.fork`, `multiprocessing` and asyncio work in them as they do in the workers of ProcessPoolExecutor.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing.reduction
 import os
@@ -38,6 +36,8 @@ from mesos_actor.features.workers.shell.output import print_by_line
 from mesos_actor.features.workers.shell.program import Entered, enter
 from mesos_actor.features.workers.shell.unpickling import map_part, unpickle
 from mesos_actor.features.workers.values import Manifest
+lazy from mesos_actor.features.calls.shell.keeping import keep
+lazy from mesos_actor.features.calls.shell.previous_initializer import Initialized
 
 _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])
@@ -62,8 +62,6 @@ def _outcome(call: CallData, arguments: bytes, path: str, settings: WorkerSettin
             program.prepare()
         value = function(*args, **kwargs)
         if call.keeping is not None:
-            from mesos_actor.features.calls.shell.keeping import keep
-
             result = keep(value, call.keeping, Path(path).parents[1])  # which runs a generator
         if program is not None:
             program.check()
@@ -89,8 +87,6 @@ def _prepare_once(
     if described is None:
         if initializer is None:
             return None, pickle.load
-        from mesos_actor.features.calls.shell.previous_initializer import Initialized
-
         return None, Initialized(initializer, read).load
 
     program = enter(unpickle(described, read), read.args[0].parent)
@@ -279,7 +275,7 @@ def _by_value(_pickler: Any, obj: Any) -> Any:
     name = obj.__qualname__ if namespace is None else namespace.script.name_of(obj)
     try:
         return find_or_load, (name, cloudpickle.dumps(obj))
-    except (pickle.PicklingError, TypeError):
+    except pickle.PicklingError, TypeError:
         if not name:
             raise
         return NotImplemented  # a forked child has it

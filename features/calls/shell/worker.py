@@ -5,8 +5,6 @@ or over the lane; no actor ever unpickles one, and neither does this process. Ea
 which is restarted if it exits, so that a call that crashes, is killed or leaves threads behind affects no other call.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

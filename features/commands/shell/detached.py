@@ -1,13 +1,11 @@
 """`DetachedCommands`: follows and ends the work of a `Commands` that has detached, or runs in another program."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from mesos_actor.features.commands.results import CommandState
 from mesos_actor.features.job_client.shell.admitting.programs import TIMEOUT_S
@@ -33,8 +31,6 @@ _STATES = {
     TaskState.KILLED: CommandState.KILLED,
 }
 """The state of a command for each state of its task. All other states are LOST."""
-
-T = TypeVar("T")
 
 
 class DetachedCommands:
@@ -139,7 +135,7 @@ class DetachedCommands:
 
         return self._call(ask)
 
-    def _call(self, ask: Callable[[Client], Coroutine[Any, Any, T]]) -> Future[T]:
+    def _call[T](self, ask: Callable[[Client], Coroutine[Any, Any, T]]) -> Future[T]:
         future: Future[T] = promise()
 
         def work() -> None:

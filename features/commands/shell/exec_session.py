@@ -1,7 +1,5 @@
 """A client's side of an exec session, which connects this process's streams, terminal and signals to a command."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools
@@ -15,7 +13,7 @@ import time
 import tty
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -38,7 +36,6 @@ from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import result_of
 from mesos_actor.runtime.clients.pipeline import Pipeline
 
-T = TypeVar("T")
 Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec
 
 REPEAT_S = 5.0
@@ -193,7 +190,7 @@ class SessionStreams:
         return result
 
 
-async def run_beside(main: Awaitable[T], *others: Awaitable[None]) -> T:
+async def run_beside[T](main: Awaitable[T], *others: Awaitable[None]) -> T:
     """Return the result of `main`, and cancel the others then. Raises the first error of any of them."""
     result = asyncio.ensure_future(main)
     pending: set[asyncio.Future[Any]] = {result, *(asyncio.ensure_future(other) for other in others)}
@@ -305,7 +302,7 @@ class ExecSession:
             await self.ask(control, REPEAT_S + self._client.timeout_s)
 
 
-def on_thread(work: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
+def on_thread[T](work: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
     """Run blocking I/O on a daemon thread. A pool's thread would keep the process from exiting while it blocks."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()

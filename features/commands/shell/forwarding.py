@@ -4,14 +4,11 @@ All connections to one task share one session, a **tunnel**. When the task stops
 get a new tunnel, and the old one lasts as long as its connections. While there is none, they wait in the backlog.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -25,9 +22,7 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import agent_of, read_task, result_of
 from mesos_actor.runtime.multiplexer import MAX_CONNECTIONS, Multiplexer
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 WINDOW_BYTES = 8 * BATCH_BYTES
 """What is buffered for a connection whose program does not read, so that it stops no other connection."""

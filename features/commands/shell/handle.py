@@ -1,7 +1,5 @@
 """`CommandHandle`, which `Commands.start` returns, and `CommandOutput`, which reads a command's output."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal
@@ -29,7 +27,7 @@ from mesos_actor.runtime.clients.client_thread import promise
 MAX_PATH_CHARS = 1_000
 """Limit on the length of the path that `CommandHandle.output` takes."""
 
-OnOutput = Callable[[str, bytes], object]
+type OnOutput = Callable[[str, bytes], object]
 """Called with `stdout` or `stderr`, and the next bytes of that stream."""
 
 

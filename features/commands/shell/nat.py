@@ -1,22 +1,17 @@
 """Warns of a NAT that would block the connections that jobs make by themselves, which the masters cannot relay."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.ids import host_of
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.logs import Log
 from mesos_actor.transport.routing.own_host import is_ip, is_own
+lazy from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.hosts import HostRow
-    from mesos_actor.protocol.rows.jobs import JobRow
-
-
-Listening = Literal["program", "jobs", "both"]
+type Listening = Literal["program", "jobs", "both"]
 MAX_NAMED = 3
 """The most hosts that a warning about a NAT names."""
 

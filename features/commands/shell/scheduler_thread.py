@@ -3,11 +3,8 @@
 Every request is answered, also if the scheduler's run ends before it has seen the request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from mesos_actor.actors.callback_names import provide
 from mesos_actor.actors.framework_parts.absence import leaving_text
@@ -22,8 +19,6 @@ from mesos_actor.runtime.loop_signals import ends_by_interrupt
 
 MAX_JOBS = 100_000
 """Limit on the unfinished jobs of one `Commands`."""
-
-T = TypeVar("T")
 
 
 class SchedulerThread(ClientThread):
@@ -88,7 +83,7 @@ class SchedulerThread(ClientThread):
             if not self._scheduler.run_has_ended:
                 raise
 
-    def request(self, make: Callable[[Callable[[T], None]], Request], otherwise: Callable[[str], T]) -> Future[T]:
+    def request[T](self, make: Callable[[Callable[[T], None]], Request], otherwise: Callable[[str], T]) -> Future[T]:
         """Post `make(reply)`, and return the future of the reply, which is `otherwise(why)` if the run ends first."""
         return self.ask(lambda reply: self.post(make(reply)), lambda: otherwise(self._over))
 

@@ -1,11 +1,8 @@
 """Reads tasks' curves of memory and CPU, from their hosts or from what the hosts have saved on the masters."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,9 +12,7 @@ from mesos_actor.protocol.messages.containers import CURVE
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.clients.agent_client import SandboxClient
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 READ_S = 2.0
 """The time limit for reading all curves."""

@@ -4,8 +4,6 @@ On a socket that is bound to all addresses, the kernel would choose the source b
 source, which also serves an address that the host gets later. asyncio's datagram transport cannot do that.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Reads and watches the endpoints of a service. The DNS server's cache bounds the queries that reach the master."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket
@@ -75,7 +73,7 @@ MAX_REFRESHES = 64
 PATIENCE_S = 0.5
 """How long a DNS query waits for the master before it is answered from the previous list."""
 
-Refresh = Callable[[str, EndpointList], Awaitable[EndpointList]]
+type Refresh = Callable[[str, EndpointList], Awaitable[EndpointList]]
 
 
 class EndpointCache:

@@ -1,7 +1,5 @@
 """Serves a cluster's DNS zone over UDP and TCP: turns a query into an answer from a service's endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -44,7 +42,7 @@ _SRV_NAME = re.compile(r"(?:_([^.]+)\.)?_([^.]+)\._(tcp|udp)(\..+)?")
 _PROTOCOL_NAME = re.compile(r"_(?:tcp|udp)(?:\.(.+))?")
 _TARGET_NAME = re.compile(rf"([0-9a-f]{{8}}|[0-9a-f]{{32}})\.{TARGETS}")
 
-LookUp = Callable[[str], Awaitable[EndpointList]]
+type LookUp = Callable[[str], Awaitable[EndpointList]]
 """A function that returns a service's endpoints, whose hosts are IP addresses. Raises Unavailable."""
 
 
@@ -219,7 +217,7 @@ class _Server:
                         return
                     writer.write(len(response).to_bytes(2) + response)
                     await writer.drain()
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return  # the client has left or timed out
         finally:
             self._connections.pop(writer, None)

@@ -3,8 +3,6 @@
 dnspython renders the records, once for each change. Its messages would cost many times the rest of a query.
 """
 
-from __future__ import annotations
-
 import io
 import random
 import struct
@@ -107,7 +105,7 @@ def parse_query(packet: bytes) -> Query | None:
             if root or kind != OPT:
                 return None
             end += _OPT.size + options_bytes
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         return None
 
     if end != len(packet):

@@ -2,8 +2,6 @@
 counters.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from itertools import islice

@@ -3,8 +3,6 @@
 Source: Mesos src/master/metrics.cpp `FrameworkMetrics`. Heartbeats are not counted, because the gateway sends its own.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import get_args

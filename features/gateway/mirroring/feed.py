@@ -1,7 +1,5 @@
 """The change feed: finds the leader, watches it for changes, and applies them to the mirror."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from mesos_actor.actors.actor import SECOND_US, Actor, Context, anybody, handles

@@ -6,8 +6,6 @@
 Endpoints read `mirror.state`. During a full resynchronisation the old state is served until the new one is complete.
 """
 
-from __future__ import annotations
-
 from copy import copy
 
 import msgspec

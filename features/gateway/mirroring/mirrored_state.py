@@ -4,8 +4,6 @@ Only the mirror modifies the state. Endpoints may cache values in `made` of an a
 whenever that agent or framework changes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any

@@ -5,8 +5,6 @@ This is Raft's "read index". A Watch that leaves after the request has arrived t
 request is served once the mirror has come that far. All requests that wait share these Watches.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The agent's HTTP server: the master's server with flow control for streamed HTTP requests and responses."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import hmac
@@ -152,7 +150,7 @@ class AgentServer(HttpServer):
 # An executor sends the token of MESOS_EXECUTOR_AUTHENTICATION_TOKEN, as Mesos' own libraries do. pymesos sends no
 # credentials, so a connection without any is an executor's if a process of that executor holds the client's socket.
 
-KeysOf = Callable[[ContainerId], list[Keys]]
+type KeysOf = Callable[[ContainerId], list[Keys]]
 """Returns the keys that an executor may have."""
 
 

@@ -1,7 +1,5 @@
 """The CPU time that the HTTP server charges to its clients."""
 
-from __future__ import annotations
-
 import gc
 import threading
 import time

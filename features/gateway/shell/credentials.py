@@ -6,8 +6,6 @@ by a trust rule, which the operator must give. Loopback is not trusted by defaul
 tasks also connect from there, often as root.
 """
 
-from __future__ import annotations
-
 import base64
 import errno
 import ipaddress
@@ -16,16 +14,13 @@ import re
 import secrets
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from mesos_actor.protocol.errors import ConfigError, SecurityError
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.keys import NAME_ADVICE, is_http_user, secret_digest
 from mesos_actor.protocol.messages.access import HttpSecret
 from mesos_actor.transport.security import ANONYMOUS
-
-if TYPE_CHECKING:
-    from mesos_actor.features.gateway.shell.http_connection import HttpConnection
+lazy from mesos_actor.features.gateway.shell.http_connection import HttpConnection
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 

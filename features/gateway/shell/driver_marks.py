@@ -6,17 +6,12 @@ ports too. Their segments drop the gateway's connection only if it has the mark 
 Kernel document: tcp(7), TCP_SAVE_SYN.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
-from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from mesos_actor.protocol.validation.network import MARKS
-
-if TYPE_CHECKING:  # the master imports this module too, and needs no HTTP parser
-    from mesos_actor.features.gateway.shell.http_connection import HttpConnection
+lazy from mesos_actor.features.gateway.shell.http_connection import HttpConnection
 
 MAX_DRIVERS = 4_096
 """Limit on the drivers whose marks are remembered. The connection to a driver follows its request at once."""

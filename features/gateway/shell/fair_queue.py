@@ -4,8 +4,6 @@ Most schedulers send one call at a time, so round-robin alone would put one expe
 calls. While other principals are active, one is therefore paused for as long as its expensive request took.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable
@@ -18,7 +16,7 @@ QUANTUM_S = 0.005
 ACTIVE_S = 1.0
 """How long an account counts as active after it was served."""
 
-Serve = Callable[[], None]
+type Serve = Callable[[], None]
 """Passes the next request of one connection to the actors, which handle it in the loop's next iteration."""
 
 

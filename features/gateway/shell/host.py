@@ -1,7 +1,5 @@
 """The port that measures the load and memory of the gateway's host."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

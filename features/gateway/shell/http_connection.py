@@ -11,8 +11,6 @@ An authenticated connection has no idle timeout: Mesos clients keep theirs for d
 connection as a dead peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -3,8 +3,6 @@
 As in Apache Mesos, a connection is closed after a streamed response, and a further request ends that stream.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections import deque

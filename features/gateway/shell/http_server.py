@@ -1,7 +1,5 @@
 """The HTTP server's port: sends HTTP requests to the process's `gateway` actor, and writes that actor's responses."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import resource
@@ -41,7 +39,7 @@ HANDSHAKE_TIMEOUT_S = 10.0
 ACCEPTS: Mapping[type[Message], Sender] = {HttpResponse: Sender.PORT, HttpChunks: Sender.PORT}
 """The messages that the HTTP port takes, and who may send them."""
 
-Authenticate = Callable[[Mapping[str, str], HttpConnection], Principal]
+type Authenticate = Callable[[Mapping[str, str], HttpConnection], Principal]
 """Returns the principal for a request's headers and connection; empty if credentials are missing or wrong."""
 
 

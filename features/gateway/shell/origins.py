@@ -4,17 +4,14 @@ The **origin** of a connection is the Unix user of a client on this host, becaus
 Otherwise it is the client's address, or with IPv6 its /64 network.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import socket
 import struct
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 Origin = int | str
 """A user id or an address. Empty if the client has gone, or is not on TCP."""
-T = TypeVar("T")
 
 # See sock_diag(7).
 _NETLINK_SOCK_DIAG = 4
@@ -59,7 +56,7 @@ def _user_of(client: bytes, own: bytes, ports: bytes) -> int | None:
     return int(user) if kind == _SOCK_DIAG_BY_FAMILY and state != _TCP_LISTEN and inode else None
 
 
-class ByOrigin(Generic[T]):
+class ByOrigin[T]:
     """A set of at most `limit` connections, grouped by their clients' origins, so that a flood evicts only its own."""
 
     def __init__(self, limit: int) -> None:

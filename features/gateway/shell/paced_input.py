@@ -5,8 +5,6 @@ is parsed in slices and timed. All unauthenticated clients together get at most 
 Beyond that, their connections are not read, and take turns with what they have received.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from abc import ABC, abstractmethod

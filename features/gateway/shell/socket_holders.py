@@ -5,8 +5,6 @@ follows it. It begins with that user's executors, so other users' descriptors an
 An executor on its team's network is known by its address, and is never searched.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress
@@ -28,7 +26,7 @@ MAX_DESCRIPTORS = 4_096
 PAUSE_FACTOR = 4
 """The pause after a search, as a multiple of its CPU time. A user's searches take at most a fifth of a processor."""
 
-Endpoints = tuple[tuple[str, int], tuple[str, int]]
+type Endpoints = tuple[tuple[str, int], tuple[str, int]]
 """Host and port of a connection's client, and of its server."""
 
 

@@ -1,7 +1,5 @@
 """TLS for the connections of a master's gateway and of an agent, with `tls.crt` and `tls.key` of the key directory."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket
@@ -112,7 +110,7 @@ class FirstBytes:
     def _accept_one(self) -> bool:
         try:
             accepted, _ = self._listening.accept()
-        except (BlockingIOError, ConnectionAbortedError):
+        except BlockingIOError, ConnectionAbortedError:
             return False
         except OSError:  # no descriptor or memory is left
             self._loop.remove_reader(self._listening)

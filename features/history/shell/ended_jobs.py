@@ -4,8 +4,6 @@ Each filter is served by an index whose last column is the job's end. A query ta
 keys of that index, such as the asker's teams and the four states, and merges those.
 """
 
-from __future__ import annotations
-
 import heapq
 import json
 import sqlite3

@@ -1,7 +1,5 @@
 """Writes history rows as CSV or Parquet, page by page. Times become timestamps in UTC, and durations become seconds."""
 
-from __future__ import annotations
-
 import contextlib
 import csv
 import json
@@ -13,11 +11,14 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, TextIO
 
+lazy import pyarrow as pa
+lazy from pyarrow import parquet
+
 from mesos_actor.protocol.errors import InvalidInput, StorageError
 
-Row = Mapping[str, Any]
-Write = Callable[[Sequence[Row]], None]
-Columns = Mapping[str, type]
+type Row = Mapping[str, Any]
+type Write = Callable[[Sequence[Row]], None]
+type Columns = Mapping[str, type]
 """The name of each field of a row, and its type: str, int or float."""
 
 EPOCH = datetime.fromtimestamp(0, UTC)
@@ -85,11 +86,10 @@ def _csv_writer(file: TextIO, columns: Columns) -> Write:
 @contextlib.contextmanager
 def _parquet_writer(path: Path, columns: Columns) -> Iterator[Write]:
     try:
-        import pyarrow as pa
-        from pyarrow import parquet
+        types = {str: pa.string(), int: pa.int64(), float: pa.float64(), datetime: pa.timestamp("us", "UTC")}
+        open_writer = parquet.ParquetWriter
     except ImportError as error:
         raise InvalidInput(f"--export: {error}; in a checkout, run: pip install '.[parquet]'") from None
-    types = {str: pa.string(), int: pa.int64(), float: pa.float64(), datetime: pa.timestamp("us", "UTC")}
     schema = pa.schema([(name, types[kind]) for name, kind in (_exported(*column) for column in columns.items())])
     waiting: list[Row] = []
 
@@ -101,7 +101,7 @@ def _parquet_writer(path: Path, columns: Columns) -> Iterator[Write]:
             )
             waiting.clear()
 
-    with parquet.ParquetWriter(path, schema) as writer:
+    with open_writer(path, schema) as writer:
         yield write
         write((), least=1)
 

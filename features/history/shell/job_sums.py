@@ -1,7 +1,5 @@
 """Sums up a job's tasks in SQL, for the job's report. The answer is a `TaskSums` of bounded size."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Mapping
 from typing import Any

@@ -4,8 +4,6 @@ The spans are built afterwards from the task's history row, so tracing adds noth
 its standard variables, such as OTEL_EXPORTER_OTLP_HEADERS, OTEL_TRACES_SAMPLER and OTEL_RESOURCE_ATTRIBUTES.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import os

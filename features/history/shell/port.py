@@ -7,12 +7,10 @@ as a condition, and agents keep their rows until they are confirmed.
 Idle masters pull rarely. One that has news says so in its own pulls, and the others then pull at each tick again.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -42,8 +40,6 @@ from mesos_actor.protocol.messages.history import (
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ports import BasePort, Outlet
 from mesos_actor.protocol.senders import Sender, may_send
-
-T = TypeVar("T")
 
 ACCEPTS: dict[type[Message], Sender] = {
     StoreHistory: Sender.PORT,
@@ -92,7 +88,7 @@ class Database(Protocol):
     def check_space(self) -> None:
         """Raise OSError if the disk has no space for more rows. Called only in `work`."""
 
-    def run(self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
+    def run[T](self, reading: bool, work: Callable[[], T], then: Callable[[T], None]) -> None:
         """Call `work`, which does not raise, after earlier work with the same `reading`; then `then` on the loop."""
 
     def interrupt(self) -> None:
@@ -218,7 +214,7 @@ class HistoryPort:
 
     # -- the store ----------------------------------------------------------------------------------------------------
 
-    def _run(self, work: Callable[[], T], then: Callable[[T | None], None]) -> None:
+    def _run[T](self, work: Callable[[], T], then: Callable[[T | None], None]) -> None:
         """Use the store. After a failure, which is reported, `then` gets None."""
 
         def guarded() -> tuple[T | None, str]:

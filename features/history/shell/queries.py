@@ -7,8 +7,6 @@
 | `usage` | as grouped by day, principal and role | USAGE_SUMS |
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sqlite3

@@ -4,8 +4,6 @@ Every change gives its row a new `position`, by which other masters pull. Rows e
 per statement: a thread needs the interpreter's lock for each step of a statement, and a busy master grants it slowly.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import sqlite3

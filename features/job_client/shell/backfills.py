@@ -1,12 +1,9 @@
 """Runs past times of a cron job, for the command line and for Python."""
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress
 from datetime import date, datetime, timedelta
-from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
 from mesos_actor.features.job_client.shell import jobs
@@ -15,9 +12,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.moments import distance_ms, parse_moment
 from mesos_actor.runtime.progress import activity
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.backfills import Backfill
+lazy from mesos_actor.protocol.rows.backfills import Backfill
 
 Moment = str | date | datetime
 """A day, a point in time, or a distance from now such as `30d`. Without an offset, it is in the cron job's zone."""

@@ -1,12 +1,9 @@
 """Ends a job for good, with its live attempts or runs."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, label, runs_of
 from mesos_actor.features.job_client.shell.jobs import instruct
@@ -18,9 +15,7 @@ from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.task_state import CANCELLED
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import activity
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 CANCEL_S = 30.0
 """How long `cancel` waits for the tasks to stop."""

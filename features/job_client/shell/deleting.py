@@ -1,7 +1,5 @@
 """Deletes a job's files in the cluster: its sandboxes and checkpoints on hosts, and its results on the masters."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from mesos_actor.actors.master_parts.problems.problem import command, named

@@ -2,15 +2,13 @@
 docs/work/sweeps.md.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from functools import partial, wraps
 from pathlib import Path
-from typing import Any, Literal, TypeVar, Unpack, cast
+from typing import Any, Literal, Unpack, cast
 
 from mesos_actor.features.job_client.shell.backfills import await_backfill, cancel_backfill, start_backfill
 from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
@@ -49,10 +47,8 @@ from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.moments import period_us
 
-_Method = TypeVar("_Method", bound=Callable[..., Any])
 
-
-def _on_own_cluster(method: _Method) -> _Method:
+def _on_own_cluster[Method: Callable[..., Any]](method: Method) -> Method:
     """Make the commands that a method's notices and errors suggest reach the cluster of its object."""
 
     @wraps(method)
@@ -60,7 +56,7 @@ def _on_own_cluster(method: _Method) -> _Method:
         with chosen_by(self._cluster.options()):
             return method(self, *arguments, **keys)
 
-    return cast("_Method", call)
+    return cast("Method", call)
 
 
 class Jobs:

@@ -1,7 +1,5 @@
 """Helpers with which the command line and Slurm's commands send instructions to jobs, and parse signal names."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Sequence
@@ -13,6 +11,10 @@ from mesos_actor.protocol import instructions, releases
 from mesos_actor.protocol.errors import InvalidInput, Unanswered, Unavailable
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.runtime.client import Client, new_id
+lazy from mesos_actor.features.jobs.specs.cron import cron_spec
+lazy from mesos_actor.features.jobs.specs.services import service_spec
+lazy from mesos_actor.protocol.messages.clients import Instruct
+lazy from mesos_actor.protocol.priorities import nice_of
 
 RETRY_INTERVAL_S = 0.2
 """The pause before an instruction that no scheduler took is sent again."""
@@ -33,8 +35,6 @@ _NEW_IN_0_8: dict[type[Struct], str] = {
 
 async def instruct(client: Client, framework_id: str, instruction: Struct) -> bytes:
     """Return the scheduler's answer, waiting for one that the cluster is starting. Raises InvalidInput, Unavailable."""
-    from mesos_actor.protocol.messages.clients import Instruct
-
     addition = _find_addition(instruction)
     release = str(releases.THIS) if addition else ""
     if type(instruction) in _NEW_IN_0_8:  # an older scheduler would only call it malformed
@@ -59,8 +59,6 @@ async def instruct(client: Client, framework_id: str, instruction: Struct) -> by
 
 async def move_to_top(client: Client, framework_ids: Sequence[str]) -> None:
     """Give batches, in this order, lower nice values than all other jobs of their owners. Raises like `instruct`."""
-    from mesos_actor.protocol.priorities import nice_of
-
     jobs = [job for job in await client.query("frameworks") if not has_ended(job)]
     owners = {job["principal"] for job in jobs if job["framework_id"] in framework_ids}
     others = (job for job in jobs if job["principal"] in owners and job["framework_id"] not in framework_ids)
@@ -86,8 +84,5 @@ def _find_addition(instruction: Struct) -> str:
     """Like `releases.find_addition`, but looks into the job file of an Apply. Raises InvalidInput."""
     if not (releases.ADDITIONS and isinstance(instruction, instructions.Apply)):
         return releases.find_addition(instruction)
-    from mesos_actor.features.jobs.specs.cron import cron_spec
-    from mesos_actor.features.jobs.specs.services import service_spec
-
     parse = cron_spec if "schedule" in instruction.spec else service_spec
     return releases.find_addition(parse(instruction.spec))

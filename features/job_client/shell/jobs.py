@@ -1,18 +1,14 @@
 """Submits a job to the cluster, reads its state, and sends instructions to its scheduler."""
 
-from __future__ import annotations
-
-__lazy_modules__ = ["mesos_actor.protocol"]
-
 import contextlib
 import os
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
+lazy import asyncio
 
 import msgspec
 
 from mesos_actor.features.jobs.summary import START_TIMEOUT_S, away_text, has_ended, state_of, submitted_kind
-from mesos_actor.protocol import instructions
 from mesos_actor.protocol.environment import FRAMEWORK_ID
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import FrameworkId, id_number, qualified_name
@@ -20,11 +16,17 @@ from mesos_actor.protocol.messages.jobs import STARTED_BY_LABEL, SubmitJob
 from mesos_actor.runtime import client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity, tell
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.hosting.submission import Submission, Submittable
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.jobs import Applied, JobRow
+lazy from mesos_actor.features.job_client.shell import job_requests
+lazy from mesos_actor.features.job_client.shell.finding.lookup import read_log
+lazy from mesos_actor.features.jobs.hosting.runner import make_scheduler
+lazy from mesos_actor.features.jobs.hosting.submission import Submission, Submittable
+lazy from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+lazy from mesos_actor.features.jobs.shell.roles import ask_role
+lazy from mesos_actor.features.jobs.specs.differences import differences, top_keys
+lazy from mesos_actor.protocol import instructions
+lazy from mesos_actor.protocol.messages.clients import TakeOverJob
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 _NOUNS = {"batch": "batch", "service": "service", "cron": "cron job"}
 ASK_INTERVAL_S = 0.001
@@ -51,8 +53,6 @@ def cron_jobs(cluster: Connection, name: str = "") -> list[JobRow]:
 def with_role(cluster: Connection, data: dict[str, Any], role: str, volume_owner: str = "") -> dict[str, Any]:
     """Return a job's keys with its own role, or else `role`, or else the default. Raises InvalidInput if the first two
     differ."""
-    from mesos_actor.features.jobs.shell.roles import ask_role
-
     written = data.get("role", role)
     if role not in ("*", written):
         raise InvalidInput(f"--role {role}: the file gives {data['name']} the role {written!r}; leave out one of them")
@@ -72,8 +72,6 @@ def owners_job(job: JobRow | None) -> str:
 def take_over(cluster: Connection, job: JobRow) -> None:
     """Become the owner of the job if its owner has left the team. Apply a definition first, so that the former owner's
     does not start with your rights. Raises InvalidInput, Unavailable."""
-    from mesos_actor.protocol.messages.clients import TakeOverJob
-
     if job.get("can_take_over"):
         cluster.request(TakeOverJob(client.new_id(), FrameworkId(job["framework_id"])))
         tell(f"you have taken {job['name']} over from {job['principal']}, who has left the team")
@@ -90,9 +88,6 @@ def submit(
     spec to that job instead. Giving the submission's `scheduler` saves loading all kinds. Raises InvalidInput,
     Unavailable."""
     if scheduler is None:
-        from mesos_actor.features.jobs.hosting.runner import make_scheduler
-        from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
-
         scheduler = make_scheduler(CronSchedule, submission)
     if FRAMEWORK_ID in os.environ:
         labels = submission.labels | {STARTED_BY_LABEL: os.environ[FRAMEWORK_ID]}
@@ -136,8 +131,6 @@ def described(kind: str, job: JobRow) -> str:
 
 def changed(kind: Literal["service", "cron"], job: JobRow, before: JsonObject, after: JsonObject) -> Applied:
     """Return the record of what `apply` has done to a job, given its specs before and after."""
-    from mesos_actor.features.jobs.specs.differences import differences, top_keys
-
     keys = top_keys(differences(before, after))
     what = described(kind, job)
     return {
@@ -158,12 +151,10 @@ def instruct(cluster: Connection, framework_id: str, instruction: msgspec.Struct
 
 
 async def _instruct(opened: client.Client, framework_id: str, instruction: msgspec.Struct) -> JsonObject:
-    from mesos_actor.features.job_client.shell import job_requests
-
     data = await job_requests.instruct(opened, framework_id, instruction)
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         raise InvalidInput(
             f"job {id_number(framework_id)} did not answer with a JSON object; it is no built-in scheduler"
         ) from None
@@ -174,7 +165,6 @@ def describe(cluster: Connection, frameworks: Sequence[JobRow]) -> list[JsonObje
 
     No question waits for another's answer.
     """
-    import asyncio
 
     async def ask_all(opened: client.Client) -> list[JsonObject]:
         asked: list[asyncio.Task[JsonObject]] = []
@@ -201,6 +191,4 @@ async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
 
 def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return the submission and the scheduler's records of a job. Raises InvalidInput, Unavailable."""
-    from mesos_actor.features.job_client.shell.finding.lookup import read_log
-
     return cluster.ask(lambda opened: read_log(opened, framework_id))

@@ -1,7 +1,5 @@
 """Finds the jobs that could start no more tasks after a change to the access table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.features.job_client.shell import jobs

@@ -1,13 +1,11 @@
 """Waits until jobs have ended with all their attempts, and fetches their output files meanwhile."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, latest_run, without_skipped
 from mesos_actor.features.job_client.shell.finding.names import find_job
@@ -18,9 +16,8 @@ from mesos_actor.protocol.task_state import SUSPENDED
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.features.job_client.shell.outputs.output_files import fetch
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 FETCH_S = 10.0
 """How often the output files of a batch that still runs are fetched."""
@@ -134,6 +131,4 @@ class _JobWatcher:
     def _fetch(self, cluster: Connection, attempts: list[JobRow]) -> bool:
         if not any(OUTPUT_LABEL in attempt["labels"] for attempt in attempts):
             return True
-        from mesos_actor.features.job_client.shell.outputs.output_files import fetch
-
         return cluster.call(partial(fetch, attempts=attempts, output_dir=self._output_dir))

@@ -4,10 +4,7 @@ A gang has one fate. It is decided when all ranks have ended, because a rank tha
 peer does, with any status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -25,9 +22,7 @@ from mesos_actor.features.jobs.lost_hosts import (
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Notice, Reason, TaskState
-
-if TYPE_CHECKING:  # reading records needs no specs
-    from mesos_actor.features.jobs.specs.jobs import TaskSpec
+lazy from mesos_actor.features.jobs.specs.jobs import TaskSpec
 
 REFUSED = "error: "
 """The prefix of the description of a task that has ended as ERROR."""

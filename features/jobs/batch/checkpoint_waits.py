@@ -2,8 +2,6 @@
 that cannot succeed.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

@@ -5,12 +5,9 @@ Before an attempt is launched, its hosts are added to the `Lineage` of its insta
 lineage that is to run again is *parked*: it asks for no resources until the leader has found its checkpoint.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -23,9 +20,7 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.messages.values.commands import Checkpoint, ExpectedPart
 from mesos_actor.protocol.task_state import Reason, TaskState
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.checkpoints import Finding
+lazy from mesos_actor.protocol.messages.checkpoints import Finding
 
 PREFIX = "checkpoint/"
 """The prefix of the record key of a `Lineage`, followed by `GROUP/INDEX`. A gang's key has the index 0."""
@@ -71,7 +66,7 @@ def read_lineages(kept: Mapping[str, bytes]) -> dict[Instance, Lineage]:
             name, _, index = key.removeprefix(PREFIX).rpartition("/")
             try:
                 lineages[name, int(index)] = msgspec.json.decode(data, type=Lineage)
-            except (ValueError, msgspec.DecodeError):
+            except ValueError, msgspec.DecodeError:
                 raise InvalidInput("the rerun's list of checkpoints is malformed; submit the batch anew") from None
     return lineages
 

@@ -4,8 +4,6 @@ with the batch's task.
 The master does the rest (hosting/parents.py). An operation id names each service, so none is created twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ a batch     those of its spec           yes   none
 `Commands`  one for each `start`        no    completes futures, and lets no command run twice unasked
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import deque
@@ -37,6 +35,8 @@ from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.scheduler import WARN_FIRST, Instruction
 from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Status
 from mesos_actor.protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
+lazy from mesos_actor.features.jobs.batch import checkpoint_waits
+lazy from mesos_actor.protocol.messages.checkpoints import QUERY
 
 DECLARE = "declare"
 """The timer that declares the demand."""
@@ -444,10 +444,6 @@ class Engine(BuiltInFramework):
     # -- checkpoints ------------------------------------------------------------------------------------------------
 
     def _ask_about_checkpoints(self) -> None:
-        # Most jobs have no checkpoint, and `run` must start quickly.
-        from mesos_actor.features.jobs.batch import checkpoint_waits
-        from mesos_actor.protocol.messages.checkpoints import QUERY
-
         for query_id, match in checkpoint_waits.next_questions(self.state, self.roles[0]).items():
             self.query(QUERY, match, query_id)
         self._persist_changes()
@@ -466,8 +462,6 @@ class Engine(BuiltInFramework):
             return False
 
         if result.rows:
-            from mesos_actor.features.jobs.batch import checkpoint_waits
-
             checkpoint_waits.apply_finding(self.state, result.operation_id, result.rows[0], self.now_s)
             self._persist_changes()
             self._proceed()

@@ -1,7 +1,5 @@
 """One task group of a batch: its counts, the tasks that it launches, and how they are spread over offers."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Sequence
 from functools import cached_property

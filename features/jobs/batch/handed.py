@@ -5,19 +5,14 @@ confirmed from the end of its task on. It is doubted in a new scheduler, and whe
 then the leader is asked (handed_waits.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from mesos_actor.features.jobs.batch.records import Instance
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values.commands import Checkpoint, HandedFolder
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.checkpoints import Finding
+lazy from mesos_actor.protocol.messages.checkpoints import Finding
 
 PREFIX = "handed/"
 """The prefix of the record key of a `HandedFolder`, followed by its path."""
@@ -40,7 +35,7 @@ def read_folders(kept: Mapping[str, bytes]) -> dict[Instance, HandedFolder]:
     try:
         folders = [msgspec.json.decode(data, type=HandedFolder) for key, data in kept.items() if key.startswith(PREFIX)]
         return {instance_at(folder.path): folder for folder in folders}
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise InvalidInput("the rerun's list of handed-on folders is malformed; submit the batch anew") from None
 
 

@@ -2,8 +2,6 @@
 the instances again whose folders are lost.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from itertools import batched

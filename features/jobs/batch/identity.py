@@ -2,8 +2,6 @@
 whose modules take long to import.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.actors.framework_identity import FrameworkIdentity

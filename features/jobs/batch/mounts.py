@@ -5,8 +5,6 @@ asking, follows a volume that moves, and fails once a volume has gone: a backup 
 job skip all later runs.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Callbacks with which `run` and `Commands` watch a batch's tasks, and can veto a retry."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord

@@ -16,8 +16,6 @@ the rerun ends as failed. Those that an earlier attempt still runs stay open unt
 if all of its own instances have finished. So the newest attempt finishes only if the whole job has.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Collection, Iterator, Mapping
 from heapq import heappop, heappush

@@ -5,8 +5,6 @@ framework id, %x the group name. In addition, %t is the task id, which differs f
 With `each`, GNU parallel's placeholders work too.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Literal

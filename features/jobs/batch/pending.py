@@ -1,7 +1,5 @@
 """The queues of a batch's groups that could be launched now, one for each task size and placement."""
 
-from __future__ import annotations
-
 import zlib
 from bisect import bisect_left, insort
 from collections import OrderedDict

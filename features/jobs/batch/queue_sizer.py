@@ -5,8 +5,6 @@ A queue is sized by time, from the measured time a task. It also takes at most h
 that all slots end together. (Polychronopoulos and Kuck, "Guided self-scheduling", 1987)
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,11 +1,9 @@
 """The built-in batch scheduler: an ordinary framework that runs one `BatchSpec` to its end."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from itertools import groupby
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -31,10 +29,7 @@ from mesos_actor.protocol.messages.clients import QueryResult
 from mesos_actor.protocol.messages.jobs import Restore
 from mesos_actor.protocol.messages.values import Demand, Status
 from mesos_actor.protocol.task_state import CANCELLED, HELD_BY_RESTORE, TaskState
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 OUTCOME = "outcome"
 """Record key of the batch's outcome, so that a completed batch does not start again when resumed."""

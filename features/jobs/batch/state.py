@@ -13,14 +13,12 @@ only when the next one is launched. A gang is given up when there is capacity fo
 can follow, or other ranks run on in vain, the engine waits only for `Status.patience_ms`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from heapq import heappush, merge
 from itertools import islice, takewhile
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -65,10 +63,9 @@ MAX_UNCONFIRMED = 2_000
 """The launch window: the most tasks that were launched to start at once, and have had no status update yet. Further
 ones wait, so a batch starts tasks no faster than the leader and its scheduler follow them. A gang is launched whole.
 """
-T = TypeVar("T")
 
 
-def remember(lost: dict[TaskId, T], task_id: TaskId, place: T) -> None:
+def remember[T](lost: dict[TaskId, T], task_id: TaskId, place: T) -> None:
     """Add a task whose agent was lost; at most MAX_LOST are kept."""
     if len(lost) >= MAX_LOST:
         del lost[next(iter(lost))]

@@ -7,8 +7,6 @@ from starting a scheduler to find out. That leader expects each of the job's tas
 the agent comes without the task or is given up.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 

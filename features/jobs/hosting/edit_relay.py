@@ -1,8 +1,6 @@
 """Passes a service's edited templates on to the agent of an instance, and the agent's answer back. Nothing is
 stored."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.master_parts.leader_term import LeaderTerm
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, FrameworkEntry

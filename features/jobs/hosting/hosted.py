@@ -5,8 +5,6 @@ keeps the durability contract of actor.py: a message leaves only after all earli
 for offers may go ahead, since it promises nothing. So the end of a task and the launch of the next share one write.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Container, Iterator
 from typing import Protocol, runtime_checkable
@@ -281,7 +279,7 @@ _REQUEST = "log-"
 _REPORT = "job-report"
 _IDLE = "job-idle"
 
-MakeScheduler = Callable[[Submission], Framework]
+type MakeScheduler = Callable[[Submission], Framework]
 """A function that returns the scheduler for a submission. Raises InvalidInput."""
 
 

@@ -7,8 +7,6 @@ The first transaction is the submission. Compaction leaves it in place, because 
 registry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

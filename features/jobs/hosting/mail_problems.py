@@ -1,7 +1,5 @@
 """What `status` says about the mails that the leader could not deliver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from mesos_actor.actors.actor import Context, handles

@@ -6,8 +6,6 @@ them nor forgets their ends. A notice is sent before it is stored: if the leader
 twice, which is better than silence.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from itertools import islice

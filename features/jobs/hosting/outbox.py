@@ -4,8 +4,6 @@ The mails of one job leave in their order. One that fails is tried again for a d
 only the later mails of its job.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterator
 from typing import NamedTuple

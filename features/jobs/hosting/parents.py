@@ -8,8 +8,6 @@ where the last one has stopped.
   for a whole new attempt beside them, and at most for the outage window.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Context
 from mesos_actor.actors.composition import on_event, timer
 from mesos_actor.actors.master_parts.leader_term import LeaderTerm

@@ -8,8 +8,6 @@ Each start of a scheduler gets a new epoch and with it a new address. Only that 
 write its log (fencing), and it has the rights of the job's owner.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import OrderedDict
 from dataclasses import dataclass, field

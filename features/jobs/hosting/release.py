@@ -4,8 +4,6 @@ The hold is one flag in the registry, apart from any hold or suspension by a job
 when it reads its log, so a release starts the schedulers anew.
 """
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import Context, handles
 from mesos_actor.actors.composition import after_commit
 from mesos_actor.actors.master_parts.leader_term import LeaderTerm

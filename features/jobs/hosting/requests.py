@@ -1,7 +1,5 @@
 """Requests about jobs: stores submissions in the registry chunk by chunk, and reads and writes the jobs' logs."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import msgspec

@@ -4,8 +4,6 @@ The choice is made before the driver sees an update, because the driver would ta
 with the same id, and would break a gang whose other hosts have yet to report.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace

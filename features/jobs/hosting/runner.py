@@ -1,7 +1,5 @@
 """The top-level actor of a scheduler process: runs the schedulers that its master assigns, and reports their ends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import islice
@@ -33,7 +31,7 @@ STOP_DELAY_US = 100_000
 """The delay before a scheduler that is no longer assigned is stopped, in case it is about to report its own end."""
 _STOP = "stop:"
 
-OtherKinds = Mapping[str, Callable[[Any], BuiltInFramework]]
+type OtherKinds = Mapping[str, Callable[[Any], BuiltInFramework]]
 """For each kind of job or `Submission.scheduler` of another feature, the function that returns it for a spec."""
 
 

@@ -3,8 +3,6 @@
 It opens no connection and runs nothing itself. Nothing is stored, since the scheduler asks again at its interval.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles

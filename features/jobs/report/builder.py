@@ -8,13 +8,11 @@ A cause is taken only from the very task that the records name. Without records,
 instances, because a failed task may have been retried.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple, get_args
+from typing import NamedTuple, get_args
 
 from mesos_actor.features.jobs.batch.attempts import REFUSED, InstanceRecord
 from mesos_actor.features.jobs.report.failures import (
@@ -37,10 +35,8 @@ from mesos_actor.features.jobs.summary import AGAIN_LABEL, COMMIT_LABEL, has_end
 from mesos_actor.protocol.passed_variables import left_at_home_note
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import TERMINAL
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_EXAMPLES = 5
 """The most instances that a report names for one group of failures."""

@@ -4,8 +4,6 @@ A task may print a secret, so no output is in the history. The reader's own clie
 rights, and only of a bounded number of tasks. The other tasks form groups of their own, and are never guessed.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

@@ -4,11 +4,9 @@ The schedulers' records decide that, and not the tasks: the records are complete
 instances that have no task. An instance belongs to the newest attempt of the job that was to run it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.records import Records, read_leftovers
@@ -16,9 +14,7 @@ from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.dependencies import FAILED, SKIPPED, verdict
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
 from mesos_actor.features.jobs.summary import has_ended, state_of, task_id_of
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 InstanceState = Literal["finished", "failed", "cancelled", "skipped", "stopped", "not started", "not needed", "open"]
 """The state of a batch's instance in a report. `stopped`: the job ended after the instance's launch. `not needed`: it

@@ -1,15 +1,11 @@
 """The texts that say how often the cluster has interrupted the tasks of a batch, and why."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.protocol.durations import brief_text
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import Interruptions, JobRow
+lazy from mesos_actor.protocol.rows.jobs import Interruptions, JobRow
+lazy from mesos_actor.protocol.suggestions import command
 
 
 def count_interruptions(causes: Sequence[Interruptions]) -> int:
@@ -49,7 +45,5 @@ def interruptions_text(causes: Sequence[Interruptions]) -> str:
 
 def interruptions_note(causes: Sequence[Interruptions], job: JobRow) -> str:
     """Return the line for `wait` and for the job's report; empty if no task was interrupted."""
-    from mesos_actor.protocol.suggestions import command
-
     text = interruptions_text(causes)
     return text and f"{text}; see: {command('tasks', '--all', job['number'])}"

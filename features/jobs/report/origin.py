@@ -1,10 +1,8 @@
 """The parts of a job's report that depend on how the job was submitted. Slurm's jobs have a subclass."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mesos_actor.features.jobs.batch.output_names import DISCARD, file_name
 from mesos_actor.features.jobs.specs.fields import index_texts
@@ -16,15 +14,13 @@ from mesos_actor.protocol.passed_variables import missing_options
 from mesos_actor.protocol.resources.text import amount_text
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.variables import unescaped
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_COMMANDS = 3
 """The most groups of a batch whose commands a report shows."""
 
-Selection = Mapping[str, Collection[int]]
+type Selection = Mapping[str, Collection[int]]
 """Instances: the indexes in each group."""
 
 

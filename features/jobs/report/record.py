@@ -1,7 +1,5 @@
 """The report of a job, and its text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The sums that the history computes over all tasks of a job: the one row of its query `sums`."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from mesos_actor.features.jobs.report.record import GroupUse, TaskTotals

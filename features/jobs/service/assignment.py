@@ -1,7 +1,5 @@
 """Finds the instances of a service that an offer is for. The leader has chosen the hosts. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 
 from mesos_actor.features.jobs.service.demands import Wish

@@ -12,8 +12,6 @@
 - Capacity for an update is freed even if the reading has failed, since the update may be what mends the metric.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Mapping

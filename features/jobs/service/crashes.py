@@ -1,7 +1,5 @@
 """A service's recent crashes, in a record of bounded size. The back-off forgets a crash after a minute of uptime."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.protocol.ids import TaskId

@@ -5,8 +5,6 @@ goes before the queue. So does the successor of a running instance. A new or add
 that scales by itself has these rights only for its minimum, since its further instances take what is free.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """The desired state of a service: its versions, the number of its instances, and the course of an update. Pure."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

@@ -9,8 +9,6 @@ With `every_host`, nothing moves: an agent counts as draining once its other tas
 stops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from mesos_actor.features.jobs.ends import is_over

@@ -5,8 +5,6 @@ The service asks for an offer of the difference, so quotas and turns apply as to
 then kept as `ServiceInstance.growth`, until the instance's next task is launched.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -4,19 +4,13 @@ system jobs)
 Offers cannot tell: a full host makes none, and it should show as a missing instance. So the scheduler lists the agents.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.actors.constraints import Constraint, site_of_row
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.clients import QueryResult
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.hosts import HostRow
-
+lazy from mesos_actor.protocol.rows.hosts import HostRow
 
 ASK_AGAIN_US = 3_000_000
 """The pause after each page of agents, so that a large cluster costs its leader no more a second than a small one."""

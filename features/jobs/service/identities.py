@@ -5,8 +5,6 @@ instead of taking others. An identity is persisted before the launch that uses i
 `N.NAME` and `all.NAME`, and keeps their ports from other jobs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec

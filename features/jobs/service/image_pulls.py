@@ -3,8 +3,6 @@
 Nothing is stored. A restarted scheduler asks again, and a host that has the image answers at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple

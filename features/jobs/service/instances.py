@@ -7,11 +7,9 @@ Every change of a slot goes through `_persist`, which also indexes it in a few s
 those, so its cost does not depend on the number of instances.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -37,8 +35,7 @@ from mesos_actor.protocol.ownership import DRAIN, PREEMPTION
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import NEVER_RAN, TaskState
 
-T = TypeVar("T")
-Kills = list[tuple[TaskId, AgentId]]
+type Kills = list[tuple[TaskId, AgentId]]
 
 MAX_FAILING_US = 10 * 60 * 1_000_000
 """How long an instance may keep failing before it gives up its capacity, at its next failure."""
@@ -256,7 +253,7 @@ class Trial(msgspec.Struct, array_like=True):
 _encoder = msgspec.msgpack.Encoder()
 
 
-def _load(records: Mapping[str, bytes], key: str, kind: type[T]) -> T | None:
+def _load[T](records: Mapping[str, bytes], key: str, kind: type[T]) -> T | None:
     """Return the persisted record under `key`; None if it is missing, or was persisted as None."""
     if key not in records:
         return None

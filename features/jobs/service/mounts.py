@@ -4,8 +4,6 @@ Nothing is stored, and the scheduler keeps asking. So the instances wait for a v
 follow one that is moved or restored to another host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.features.jobs.batch.mounts import find_home

@@ -1,7 +1,5 @@
 """A service's answers to `Plan` and `History`: what a file would change, and what each version changed. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -5,8 +5,6 @@ It has the instances' user, image, files, variables and secrets, and counts towa
 of a sidecar, so it is no endpoint, and `logs` and `exec` pass it over.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 

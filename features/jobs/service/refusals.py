@@ -1,7 +1,5 @@
 """The versions of a service that the leader refuses to launch. Nothing should be preempted for their next attempts."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Reason, TaskState
 

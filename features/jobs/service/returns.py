@@ -5,8 +5,6 @@ slot keeps its last task as `away` until another has started. If the host return
 own again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from mesos_actor.actors.constraints import Site, is_too_near

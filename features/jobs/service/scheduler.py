@@ -3,8 +3,6 @@
 It answers an instruction with the service's resulting state. Only `Plan` and `History` have replies of their own.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from itertools import islice

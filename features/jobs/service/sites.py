@@ -1,7 +1,5 @@
 """The attributes of the hosts on which a service runs, by which it scales down evenly and judges a task's return."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec

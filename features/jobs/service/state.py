@@ -9,8 +9,6 @@ Every task of the new version is judged until the rollout ends. While one of the
 stopped. If they fail too often, or the deadline passes without progress, the service returns to its last good version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple

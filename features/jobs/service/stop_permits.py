@@ -3,8 +3,6 @@
 Nothing is stored. Each step of the service says anew which tasks it would stop, and a permit holds for one step.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.features.jobs.service.state import ServiceState

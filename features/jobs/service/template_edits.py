@@ -3,8 +3,6 @@
 Only the slot's `edited_task` is stored. A restarted scheduler asks again, and a host with the files answers at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.features.jobs.service.instances import ServiceInstance

@@ -1,7 +1,5 @@
 """One version of a service: its spec, and the launch data derived from it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

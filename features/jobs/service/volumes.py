@@ -10,8 +10,6 @@ If a volume that an instance has used is missing, the instance waits for its own
 whether peers can fill a new volume. It waits even once the volume exists again, since a restore may be half done.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet

@@ -4,8 +4,6 @@ A client's `Show` names the digest of the state that it has seen, and is answere
 Nothing is stored: a client whose question is lost with the scheduler asks again.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import NamedTuple

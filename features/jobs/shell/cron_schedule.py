@@ -1,9 +1,9 @@
 """Evaluation of cron expressions in a time zone, by cronsim and zoneinfo. Not pure: zoneinfo reads the zone's file."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+lazy from cronsim import CronSim, CronSimError
 
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import shown
@@ -50,7 +50,7 @@ class CronSchedule:
         self._expression = ALIASES.get(expression.strip().lower(), expression)
         try:
             self._zone = ZoneInfo(time_zone)
-        except (ZoneInfoNotFoundError, ValueError, OSError, ImportError, TypeError, RecursionError):
+        except ZoneInfoNotFoundError, ValueError, OSError, ImportError, TypeError, RecursionError:
             raise InvalidInput(
                 f"time_zone: {shown(time_zone)} is not known; write an IANA name, such as 'Europe/Berlin' or 'UTC'"
             ) from None
@@ -64,8 +64,6 @@ class CronSchedule:
 
     def next_s(self, after_s: int) -> int:
         """Return the first time after `after_s`. Raises InvalidInput if there is none."""
-        from cronsim import CronSim, CronSimError  # not imported for batches and services
-
         try:
             for time in CronSim(self._unwrapped, datetime.fromtimestamp(after_s, self._zone)):
                 # Within an hour that the clocks repeat, the first results can be from the hour's first pass.

@@ -1,7 +1,5 @@
 """The master's port `notices`, which runs the operator's mail program for each mail of the outbox."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Mapping

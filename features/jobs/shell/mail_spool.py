@@ -3,8 +3,6 @@
 They are not synced, so a power failure can lose the mails of its last seconds.
 """
 
-from __future__ import annotations
-
 from itertools import count
 from pathlib import Path
 

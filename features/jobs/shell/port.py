@@ -4,8 +4,6 @@ A process is forked from a zygote (runtime/system/zygote.py), and reads its sett
 It is killed when that closes, and its exit status arrives there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

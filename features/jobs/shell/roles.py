@@ -1,16 +1,10 @@
 """Derives the default role from the leader's rules, where a client needs it before it submits anything."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from mesos_actor.protocol.access import DEFAULT_ROLE, Access
 from mesos_actor.protocol.messages.access import AccessTable
-
-if TYPE_CHECKING:
-    from mesos_actor.runtime.client import Client
+lazy from mesos_actor.runtime.client import Client
 
 
 async def ask_role(client: Client, role: str = DEFAULT_ROLE, volume_owner: str = "") -> str:

@@ -4,8 +4,6 @@ A master cannot tell a killed program from one that will return: a router, a rel
 connections. The program's own host can tell. There a shell waits on a pipe, which closes when the program dies.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

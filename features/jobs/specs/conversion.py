@@ -1,14 +1,12 @@
 """Converts parsed TOML or JSON to a spec, and says in a user's words which key is unknown, missing or mistyped."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
 
@@ -16,7 +14,6 @@ from mesos_actor.features.jobs.specs.fields import nearest
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import shown
 
-T = TypeVar("T", bound=msgspec.Struct)
 _NOUNS = {
     str: "text",
     bytes: "text",
@@ -39,7 +36,7 @@ _KINDS = {"schedule": "cron job", "task": "batch", "command": "service", "shell"
 """The first of these keys that is at the top of a file tells what the file describes."""
 
 
-def convert(data: Any, kind: type[T]) -> T:
+def convert[T: msgspec.Struct](data: Any, kind: type[T]) -> T:
     """Convert parsed TOML or JSON to `kind`. Raises InvalidInput, whose text begins with the key."""
     try:
         return msgspec.convert(data, kind)

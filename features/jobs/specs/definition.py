@@ -1,7 +1,5 @@
 """Formats a job's stored definition as the text of a job file."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -5,8 +5,6 @@
 afterok, afternotok, afterany and aftercorr.)
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 

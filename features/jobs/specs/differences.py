@@ -4,16 +4,12 @@ A stored definition has the contents of files and the names of hidden secrets. A
 instead, such as `uris[server.sh]` or `env_file`, and has a digest for its value.
 """
 
-from __future__ import annotations
-
-__lazy_modules__ = ["difflib"]
-
-import difflib
 import hashlib
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
+lazy import difflib
 
 from mesos_actor.protocol.passed_variables import is_passed
 
@@ -25,7 +21,7 @@ _DIGEST = "sha256:"
 _TABLE_LISTS = ("task", "service", "sidecar", "init", "template", "volume")
 _DERIVED_KEYS = ("requires_volumes", "hidden_env")
 
-Difference = tuple[str, Any, Any]
+type Difference = tuple[str, Any, Any]
 """A key, its old value and its new value. None stands for a key that is not set."""
 
 

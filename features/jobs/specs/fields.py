@@ -1,11 +1,10 @@
 """The fields that specs share, as users write them: names, roles, texts, durations, and indexes such as `20-29`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Annotated, Any
+lazy import difflib
 
 import msgspec
 
@@ -125,8 +124,6 @@ def check_role(role: str) -> None:
 
 def nearest(word: str, known: list[str]) -> str:
     """A suffix for an error text that suggests the closest known word; empty if there is none."""
-    import difflib  # only for errors
-
     close = difflib.get_close_matches(word, known, n=1)
     if not close:
         return ""

@@ -5,8 +5,6 @@ Every front end takes every key of a batch and of its task, except those that ar
 docs/reference/front-ends.md is generated from this file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Literal, NamedTuple
 

@@ -4,8 +4,6 @@ A spec is fully validated before anything is sent: an unknown field, a cycle or 
 names the field, the value and the fix. Specs are plain data; a scheduler stores its initial spec as JSON.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -60,6 +58,7 @@ from mesos_actor.protocol.validation.rules import checkpoint_error, command_erro
 from mesos_actor.protocol.validation.uris import uri_error
 from mesos_actor.protocol.validation.workdirs import workdir_labels
 from mesos_actor.protocol.variables import ESCAPE
+lazy from mesos_actor.features.jobs.specs.services import ServiceSpec
 
 START_TIMEOUT = "5m"
 """The default of a gang's `start_timeout`."""
@@ -625,10 +624,6 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         """The batch's services, for `releases.find_addition`. Raises InvalidInput."""
         if not self.service:
             return ()
-        from mesos_actor.features.jobs.specs.services import (
-            ServiceSpec,  # `run` has no services, and must start quickly
-        )
-
         return tuple(convert(table, ServiceSpec) for table in self.service)
 
     def labels(self) -> dict[str, str]:

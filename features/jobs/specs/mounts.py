@@ -1,9 +1,5 @@
 """The key `mounts`, with which a batch or a service borrows volumes of its role."""
 
-from __future__ import annotations
-
-__lazy_modules__ = ["mesos_actor.protocol.validation.mounts"]
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -14,7 +10,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Command, VolumeMount
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.details import volume_id_error
-from mesos_actor.protocol.validation.mounts import mounts_error
+lazy from mesos_actor.protocol.validation.mounts import mounts_error
 
 
 def parse_mounts(texts: Sequence[str], role: str, where: str) -> tuple[VolumeMount, ...]:

@@ -1,7 +1,5 @@
 """The job key `notify`: the addresses that get mail when a job ends or has a problem."""
 
-from __future__ import annotations
-
 import re
 
 from mesos_actor.protocol.errors import InvalidInput

@@ -4,8 +4,6 @@ No item becomes part of a shell line. The line refers to environment variables i
 misjudges its quotes, the shell does not run an item.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """The key `ports` of a spec: a count, a list of names, or a table of names and fixed numbers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -2,8 +2,6 @@
 instances.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

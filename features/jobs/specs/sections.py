@@ -7,10 +7,6 @@ network = "bridge"
 publish = ["PORT0:8080", "31053:53/udp"]
 """
 
-from __future__ import annotations
-
-__lazy_modules__ = ["mesos_actor.protocol.validation.checks", "mesos_actor.protocol.validation.container"]
-
 import re
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -36,9 +32,9 @@ from mesos_actor.protocol.messages.values import (
 from mesos_actor.protocol.resources.details import volume_id_error
 from mesos_actor.protocol.resources.entry import MAX_SCALAR_MILLI
 from mesos_actor.protocol.resources.text import milli_of, shown
-from mesos_actor.protocol.validation.checks import RANGES, check_error
-from mesos_actor.protocol.validation.container import container_error
 from mesos_actor.protocol.validation.network import MAX_PORT, MAX_PORTS
+lazy from mesos_actor.protocol.validation.checks import RANGES, check_error
+lazy from mesos_actor.protocol.validation.container import container_error
 
 MAX_INSTANCE_VOLUMES = 500
 """The most volumes of all instances of a service, so that one page of the query `volumes` lists them all."""

@@ -1,7 +1,5 @@
 """Specs of services, as read from TOML or JSON. They are validated like those of batches in `jobs`."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Any, ClassVar, Literal

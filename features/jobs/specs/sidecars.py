@@ -4,8 +4,6 @@ A scheduler places the group as one task, and tracks only the main task. The age
 and fails that task if a sidecar fails.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 
@@ -24,6 +22,7 @@ from mesos_actor.protocol.messages.clients import Needs
 from mesos_actor.protocol.messages.values import Command, Launch, Task
 from mesos_actor.protocol.resources.bundle import Resources, port_resources
 from mesos_actor.protocol.resources.text import shown
+lazy from mesos_actor.protocol.validation.task_group import sharing_error
 
 MAX_SIDECARS = 10
 """The most sidecars of one task, and also the most init steps."""
@@ -221,8 +220,6 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
         for number, sidecar in enumerate(self.sidecar):
             self._check_sidecar(sidecar, f"{where}.sidecar[{number}]")
-        from mesos_actor.protocol.validation.task_group import sharing_error  # `run` must start quickly
-
         problem = sharing_error([shape.to_command() for shape in (self, *self.members())])
         if problem:
             raise InvalidInput(f"{where}.{'sidecar' if self.sidecar else 'init'}: {problem}")

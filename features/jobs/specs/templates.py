@@ -1,9 +1,5 @@
 """The table `[[template]]` of a job file, which describes a file that is rendered into a task's sandbox."""
 
-from __future__ import annotations
-
-__lazy_modules__ = ["mesos_actor.protocol.validation.templates"]
-
 import msgspec
 
 from mesos_actor.features.jobs.specs.fields import check_text
@@ -12,7 +8,7 @@ from mesos_actor.protocol.messages.bounds import MAX_NAME_CHARS, MAX_TEXT_CHARS
 from mesos_actor.protocol.messages.values import Template
 from mesos_actor.protocol.messages.values.commands import SIGNALS
 from mesos_actor.protocol.resources.text import shown
-from mesos_actor.protocol.validation.templates import templates_error
+lazy from mesos_actor.protocol.validation.templates import templates_error
 
 RESTART = "restart"
 """The value of `on_change` that restarts the task."""

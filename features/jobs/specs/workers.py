@@ -1,7 +1,5 @@
 """The `[[service]]` tables of a batch: worker services that start and end with the batch's task, their driver."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The agent's endpoints that predate the v1 API: `/state`, `/containers` and `/monitor/statistics`."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US, Context
 from mesos_actor.features.gateway.answers import only_reading
 from mesos_actor.features.gateway.routes import query_of

@@ -4,8 +4,6 @@ Calls go to the same code as the messages of ZeroMQ executors (agent_parts/execu
 after the update is on disk, because pymesos never repeats an update. Source: Mesos src/slave/http.cpp `executor`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from mesos_actor.actors.actor import SECOND_US, Context

@@ -1,10 +1,7 @@
 """The events of Mesos' v1 executor API (mesos/v1/executor/executor.proto): their translation from the agent's
 messages, and the bounded queue of those that an executor has not been sent yet."""
 
-from __future__ import annotations
-
 from collections import deque
-from typing import Generic, TypeVar
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.agent_parts.executors import MAX_TIMESTAMP_US
@@ -176,8 +173,6 @@ MAX_WAITING_BYTES = 64 << 20
 MAX_WAITING = 200_000
 """Limit on one executor's queued events. Above it the executor is disconnected, and must register again."""
 
-T = TypeVar("T")
-
 
 class BacklogTotal:
     """A counter of the bytes of the framework messages that are queued for all executors of an agent."""
@@ -185,7 +180,7 @@ class BacklogTotal:
     size_bytes = 0
 
 
-class EventBacklog(Generic[T]):
+class EventBacklog[T]:
     """The queue of the events that one executor has not been sent yet, oldest first. Call `clear` before dropping a
     backlog.
     """

@@ -4,8 +4,6 @@ A path is a sandbox's real path or `/frameworks/F/executors/E/runs/latest` (or `
 path in the sandbox. The port `files` resolves that last part and keeps it inside. Source: Mesos src/files/files.cpp.
 """
 
-from __future__ import annotations
-
 import re
 import stat
 from collections.abc import Callable
@@ -49,7 +47,7 @@ MAX_TIME_S = 9_000_000_000
 VIRTUAL_PATH = re.compile(r"/frameworks/([^/]+)/executors/([^/]+)/runs/([^/]+)(?:/(.*))?", re.DOTALL)
 """The pattern of Mesos' virtual path to a sandbox, with its framework, executor, run and the path inside."""
 
-Then = Callable[[Context, PathContents], None]
+type Then = Callable[[Context, PathContents], None]
 
 
 class FileServer:

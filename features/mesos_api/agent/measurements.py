@@ -1,7 +1,5 @@
 """The agent's metrics under Mesos' names, and the resource statistics of its containers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 

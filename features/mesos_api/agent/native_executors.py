@@ -5,8 +5,6 @@ itself, so the agent persists the driver's address and sends ReconnectExecutorMe
 connection. Source: Mesos src/exec/exec.cpp, and src/slave/slave.cpp `registerExecutor` and `reregisterExecutor`.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 

@@ -5,8 +5,6 @@ starts a session that has no connection. Each ATTACH call for a task's terminal 
 moves at the pace of its reader. Source: Mesos src/slave/http.cpp.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections import deque

@@ -1,7 +1,5 @@
 """The agent's v1 operator API: `POST /api/v1`. Calls that are not implemented are answered with 501."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

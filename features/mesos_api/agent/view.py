@@ -4,8 +4,6 @@ As in Mesos, a command task appears as the only task of an executor with the tas
 environment or data, because ZeroMQ clients cannot read these from an agent either.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import cache, partial
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Converts between mesos.v1.ContainerInfo and a command's container, and names the fields that have no effect."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any
@@ -25,7 +23,7 @@ from mesos_actor.protocol.validation.network import BRIDGE, MAX_PORTS
 from mesos_actor.protocol.validation.rlimits import rlimits_error
 from mesos_actor.protocol.validation.secrets import MAX_TASK_SECRETS, secrets_error
 
-Json = dict[str, Any]
+type Json = dict[str, Any]
 
 BRIDGE_NAMES = (BRIDGE, "mesos-bridge")
 """The names of networks that stand for the agent's bridge."""

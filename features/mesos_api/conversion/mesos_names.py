@@ -1,7 +1,5 @@
 """Apache Mesos' terms for this cluster's data: states, sources, reasons, texts, capabilities and pids."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ In Mesos, the path and mode of a volume are chosen by each task, and are no part
 that a client names is replaced by the one that exists, and the task's wishes become its `Command.mounts`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

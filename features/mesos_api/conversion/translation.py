@@ -4,8 +4,6 @@ As in Mesos, a framework's capabilities decide the format of resources and which
 depends on an unsupported field is refused, and its status gives the reason.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import math

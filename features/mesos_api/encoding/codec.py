@@ -6,8 +6,6 @@ type's name in Apache's .proto files without `mesos.v1.`: "scheduler.Call", "mas
 driver's types have their full name: "mesos.scheduler.Call".
 """
 
-from __future__ import annotations
-
 import re
 from json.encoder import encode_basestring_ascii
 from typing import Any

@@ -4,8 +4,6 @@ Unknown fields and null are ignored, numbers may be strings, a single value may 
 value counts as absent. Numbers that do not fit their field are refused, whereas Mesos truncates them.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator
@@ -46,7 +44,7 @@ def read(kind: str, body: bytes) -> dict[str, Any]:
     """The message of this kind in `body`. Raises NoJson and Unfit."""
     try:
         return plain(decoder(kind).decode(body))
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return _read_leniently(message(kind), parse(body))
 
 
@@ -54,7 +52,7 @@ def parse(body: bytes) -> object:
     """Parse `body` into Python objects; invalid UTF-8 becomes U+FFFD. Raises NoJson."""
     try:
         return msgspec.json.decode(body)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         text = body.decode("utf-8", "replace")
         if (repaired := text.encode()) != body:
             return parse(repaired)

@@ -1,7 +1,5 @@
 """RecordIO: the framing of Mesos' streams. A record is its length in decimal digits, a newline, and the data."""
 
-from __future__ import annotations
-
 from mesos_actor.features.gateway.answers import CallError
 
 MAX_RECORD_BYTES = 16 << 20

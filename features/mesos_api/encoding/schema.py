@@ -1,8 +1,6 @@
 """The schema of Apache Mesos' messages: typed views of the `protobuf` library's descriptors, and a msgspec Struct for
 each message. Both are made on first use."""
 
-from __future__ import annotations
-
 from functools import cache, cached_property
 from typing import Annotated, Any, Literal
 

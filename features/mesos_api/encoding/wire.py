@@ -3,8 +3,6 @@
 Unknown fields and enum values are skipped.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

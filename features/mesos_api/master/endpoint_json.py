@@ -4,8 +4,6 @@ Fields are in Mesos' order. Objects are encoded one by one, so that they can be 
 agents change between two HTTP requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import Any

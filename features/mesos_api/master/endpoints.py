@@ -4,8 +4,6 @@ Those that only read treat every method as GET. With `?jsonp=NAME` the response 
 lists are as in Mesos.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

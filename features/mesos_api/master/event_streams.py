@@ -1,7 +1,5 @@
 """Event streams of the operator API (SUBSCRIBE). Each event is encoded once for all subscribers that see the same."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Data shared by the gateway's endpoints: the mirrored state, the master's identity, and metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mesos_actor.actors.actor import SECOND_US, Context, handles
@@ -36,7 +34,7 @@ MEASURE_US = SECOND_US
 NOT_MEASURED = TermMeasured(MEASURE_TERM)
 """The empty measurement that stands in while the leader's own metrics are unknown."""
 
-Tell = Callable[[Context, Metrics], None]
+type Tell = Callable[[Context, Metrics], None]
 
 
 class Facts:

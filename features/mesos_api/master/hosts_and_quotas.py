@@ -1,8 +1,6 @@
 """Hosts and quotas in Mesos' operator API: calls become change requests for the leader, and the state becomes
 messages."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 

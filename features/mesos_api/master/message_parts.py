@@ -3,8 +3,6 @@
 A list of 10,000 agents is concatenated from cached encodings, so only changed agents are encoded again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 

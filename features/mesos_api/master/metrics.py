@@ -3,8 +3,6 @@
 Values are computed from the mirror. Metrics that this cluster does not measure are omitted.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple

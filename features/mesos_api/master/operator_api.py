@@ -4,8 +4,6 @@ Calls for unimplemented features change nothing. They get Mesos' own error where
 501 otherwise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 
@@ -37,7 +35,7 @@ from mesos_actor.protocol.resources.bundle import MILLI
 
 MAX_MILLI = 1_000_000_000
 """The largest weight that masters take, in thousandths."""
-Do = Callable[[Context, HttpRequest, Json], None]
+type Do = Callable[[Context, HttpRequest, Json], None]
 
 
 class OperatorApi:

@@ -1,7 +1,5 @@
 """The operator API's messages (`mesos.v1.master`), built from the mirror: agents, frameworks, executors and tasks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 

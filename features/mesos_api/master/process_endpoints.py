@@ -1,7 +1,5 @@
 """The HTTP endpoints that masters and agents both serve: health, version, flags, metrics and the logging level."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -19,6 +17,7 @@ from mesos_actor.features.mesos_api.encoding.codec import WRITERS, accepted_kind
 from mesos_actor.features.mesos_api.master.metrics import Family
 from mesos_actor.protocol.messages.http import HttpRequest
 from mesos_actor.protocol.ownership import TRUSTED
+lazy from mesos_actor.features.mesos_api.master.prometheus import Scrape
 
 VERSION: Json = {
     "version": MESOS_VERSION,
@@ -35,11 +34,11 @@ JSONP = "text/javascript"
 OPEN_METRICS = "application/openmetrics-text"
 """The media type of OpenMetrics."""
 
-Measure = Callable[[Context, int, Callable[[Context, Metrics], None]], None]
+type Measure = Callable[[Context, int, Callable[[Context, Metrics], None]], None]
 """`(ctx, exchange, then)`: calls `then` with the current metrics."""
 
 
-Reply = Callable[[Context, Json | None], None]
+type Reply = Callable[[Context, Json | None], None]
 """Sends the payload of an operator call's Response; None: a response without one."""
 
 
@@ -116,10 +115,6 @@ class ProcessEndpoints:
         self._measure(ctx, request.exchange, lambda ctx, found: answer_json(ctx, request, mesos_named(found)))
 
     def _metrics(self, ctx: Context, request: HttpRequest) -> None:
-        from mesos_actor.features.mesos_api.master.prometheus import (
-            Scrape,  # a process that nobody scrapes does not pay for the library
-        )
-
         # Only a scraper that names OpenMetrics gets it.
         weights = read_weights(request.headers.get("accept", ""))
         open_metrics = bool(weights.get(OPEN_METRICS)) and weights[OPEN_METRICS] >= weight_of("text/plain", weights)

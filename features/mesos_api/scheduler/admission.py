@@ -4,8 +4,6 @@ All HTTP frameworks share the gateway's link to the leader, which closes a link 
 therefore stops a flooding principal itself. It learns that calls were processed by sending a WhoLeads after them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ The native driver (`MesosSchedulerDriver`) uses libprocess: each side sends HTTP
 and the message type, and whose body is protobuf.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.actors.actor import Context
@@ -108,7 +106,7 @@ class DriverMessages:
         return {"update": update, "pid": self._pids.get(status["agent_id"]["value"], AWAY)}
 
 
-EventChannel = EventStream | DriverMessages
+type EventChannel = EventStream | DriverMessages
 """Delivers mesos.v1.scheduler.Event messages: `begin` precedes the first `send`, whose `last` closes the channel."""
 
 

@@ -4,8 +4,6 @@ When the leader changes, the actor resubscribes and the client's stream stays op
 while there is no leader.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Turns the leader's repeated list of inverse offers into Mesos' events, which have ids and filters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from mesos_actor.actors.actor import Context

@@ -4,8 +4,6 @@ A Mesos client reconciles when its stream breaks. Here the stream survives a cha
 that launches, kills and the master's own updates may have been lost. An overloaded link can also drop single messages.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.features.mesos_api.conversion.translation import LOST_STATES

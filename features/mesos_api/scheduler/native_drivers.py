@@ -5,8 +5,6 @@ Older drivers send one message type for each call instead.
 Like a v1 framework, each driver is served by one actor (http_framework.py).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

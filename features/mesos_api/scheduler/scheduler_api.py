@@ -3,8 +3,6 @@
 Each subscription starts an actor (http_framework.py). Later calls are answered immediately and passed to that actor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

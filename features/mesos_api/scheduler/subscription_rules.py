@@ -1,7 +1,5 @@
 """Validation of the FrameworkInfo in SUBSCRIBE and UPDATE_FRAMEWORK calls, with Apache Mesos' error texts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection
 from typing import NamedTuple

@@ -2,8 +2,6 @@
 Mesos' default executor.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.features.mesos_api.conversion.container_translation import bridge_of, port_mappings_of

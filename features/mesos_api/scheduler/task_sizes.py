@@ -4,8 +4,6 @@ The gateway passes these sizes on with each decline, so every leader learns them
 capacity. Source: Mesos include/mesos/v1/mesos.proto, `OfferFilters` and `Request`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.features.mesos_api.conversion.translation import Json, resources_of

@@ -4,8 +4,6 @@ Requests are pipelined and responses are discarded. As in libprocess, a closed c
 the actor then receives PeerGone. A peer with more than MAX_WAITING_BYTES unsent is disconnected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -13,8 +13,6 @@ When that connection closes, as after a revocation, the driver's framework is di
 Source: Mesos src/authentication/cram_md5/authenticatee.cpp.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 import secrets

@@ -6,8 +6,6 @@ itself never reads ZooKeeper. With a user and password in the URL, all may read 
 them, as in Mesos.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,7 +1,5 @@
 """The files of the web page, which are part of the installed package."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 STATIC = Path(__file__).with_name("static")

@@ -1,7 +1,5 @@
 """Serves the web page on this host's loopback with the user's own key, for clusters whose masters serve no HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

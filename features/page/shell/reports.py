@@ -5,8 +5,6 @@ has the server's key. So its questions go to the leader on the viewer's behalf, 
 viewer may read. A gateway's client opens no file of its host, where a job's owner could name any path.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time
@@ -14,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -43,11 +41,9 @@ from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.runtime.client import Client
 from mesos_actor.transport.key_ring import KeyRing
 from mesos_actor.transport.security import Keys
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import Amounts
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows import Amounts
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 ACCEPTS: dict[type[Message], Sender] = {ReadReport: Sender.PORT}
 """The messages that the port takes, and who may send them."""
@@ -198,7 +194,7 @@ def _failure(request: ReadReport, text: str) -> OperationResult:
 async def _read_reruns(client: Client, job: JobRow) -> list[_Rerun]:
     try:
         logs = await read_batch_logs(client, without_skipped(await attempts_of(client, job)))
-    except (InvalidInput, Unavailable):  # a note in the report says so
+    except InvalidInput, Unavailable:  # a note in the report says so
         return []
 
     found = defaultdict[tuple[int, str, str], list[tuple[int, int]]](list)

@@ -3,19 +3,17 @@
 Every step and every rank of a gang loads this, and few use MPI. So it imports little, and only waits for a first byte.
 """
 
-from __future__ import annotations
-
-__lazy_modules__ = ["collections.abc", "socket"]
-
 import _socket  # `socket` takes a third of the time of a rank's wrapper
 import os
 import select
-import socket
 import sys
-from collections.abc import Callable, Mapping
+lazy import site
+lazy import socket
+lazy from collections.abc import Callable, Mapping
 
 from mesos_actor.features.pmi.world import World
 from mesos_actor.protocol import environment
+lazy from mesos_actor.features.pmi.shell.server import NodeServer
 
 _URI_VERSIONS = ("2", "21", "3", "4", "41")
 """A PMIx client looks for the variable of the newest protocol that it knows."""
@@ -96,11 +94,7 @@ class Endpoints:
 
         try:
             if sys.flags.no_site:  # a rank's wrapper starts without the installed packages
-                import site
-
                 site.main()
-            from mesos_actor.features.pmi.shell.server import NodeServer
-
             server = NodeServer(self.world, self.node, env, on_abort, has_hub=has_hub)
             pmi1_sockets = {rank: socket.socket(fileno=bare.detach()) for rank, bare in self._pmi1_sockets.items()}
             with socket.socket(fileno=self._pmix_listener.detach()) as pmix_listener:

@@ -4,20 +4,17 @@ So the command stays the task's main process, with its own signals and exit stat
 own, and is therefore a node of its own. The last rank has the hub, because the port of rank 0 is PyTorch's.
 """
 
-from __future__ import annotations
-
 # Each rank starts an interpreter for this module, whose imports are most of a short gang's cost. So until a rank uses
 # MPI, it makes do with the C modules behind `signal`, `socket` and `threading`.
-__lazy_modules__ = ["collections.abc", "contextlib", "typing"]
 
 import _socket
 import _thread
-import contextlib
 import os
 import select
 import sys
-from collections.abc import Mapping
-from typing import NoReturn
+lazy import contextlib
+lazy from collections.abc import Mapping
+lazy from typing import NoReturn
 
 from mesos_actor.features.pmi.shell.endpoints import Endpoints
 from mesos_actor.features.pmi.world import World

@@ -1,7 +1,5 @@
 """The hub of an MPI world: the server that admits the nodes, and runs the coordinator on their messages."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

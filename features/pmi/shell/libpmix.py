@@ -3,8 +3,6 @@
 The structures and numbers are those of pmix_common.h and pmix_server.h, which the PMIx standard's ABI fixes.
 """
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import os

@@ -7,8 +7,6 @@ node and the hub repeats it, which proves to each that the other has the world's
 There are no heartbeats: only the master decides that a host is lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import itertools

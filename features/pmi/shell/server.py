@@ -4,8 +4,6 @@ PMIx's wire format is private to libpmix, so those connections are relayed to th
 between lets us load it only when it is needed, and end the world if it is missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -287,7 +285,7 @@ class NodeServer:
         with contextlib.closing(writer):
             try:
                 greeting = await asyncio.wait_for(reader.readuntil(self._world.name.encode()), HANDSHAKE_S)
-            except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+            except OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError:
                 return  # a rank begins with its namespace
             finally:
                 self._pmix_handshakes.release()

@@ -1,7 +1,5 @@
 """Carries out one call to a provider of hosts: chooses the provider, and writes the script with which a host joins."""
 
-from __future__ import annotations
-
 import shlex
 
 import msgspec
@@ -14,6 +12,7 @@ from mesos_actor.features.pools.spec import CommandTable, Ec2Table, PoolFile, Sl
 from mesos_actor.features.pools.survey import describe_host
 from mesos_actor.protocol.messages.hosts import CallProvider, Pool, ProviderAnswer
 from mesos_actor.transport.invitations import Token
+lazy from mesos_actor.features.pools.shell.ec2 import Ec2Provider
 
 
 def make_provider(file: PoolFile, facts: PoolFacts) -> Provider:
@@ -26,10 +25,9 @@ def make_provider(file: PoolFile, facts: PoolFacts) -> Provider:
 
     assert isinstance(table, Ec2Table)
     try:
-        from mesos_actor.features.pools.shell.ec2 import Ec2Provider
+        return Ec2Provider(table, facts)
     except ImportError as error:
         raise ProviderRefused(f"{error}; on every master, in a checkout, run: pip install '.[ec2]'") from None
-    return Ec2Provider(table, facts)
 
 
 def write_script(pool: Pool, file: PoolFile, host: str, token: Token) -> str:

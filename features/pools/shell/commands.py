@@ -1,7 +1,5 @@
 """The provider of pool hosts that runs the operator's own commands, on the leading master."""
 
-from __future__ import annotations
-
 from mesos_actor.features.pools.names import slot_of
 from mesos_actor.features.pools.shell.provider import PoolFacts, run_program
 from mesos_actor.features.pools.spec import CommandTable

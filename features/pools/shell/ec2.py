@@ -1,7 +1,5 @@
 """The provider that starts EC2 instances from a launch template. It needs the extra `ec2`."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

@@ -2,8 +2,6 @@
 is answered once, by its deadline.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re
@@ -20,6 +18,8 @@ from mesos_actor.protocol.ports import BasePort, TimerHandle
 from mesos_actor.protocol.senders import Sender, may_send
 from mesos_actor.transport.invitations import PREFIX, Token
 from mesos_actor.transport.security import Keys
+lazy from mesos_actor.features.pools.shell.calls import perform
+lazy from mesos_actor.features.pools.shell.provider import ProviderError
 
 ACCEPTS: Mapping[type[Message], Sender] = {CallProvider: Sender.PORT}
 """The messages that the port accepts, and who may send each."""
@@ -81,9 +81,6 @@ class ProvidersPort(BasePort):
 
 
 def _call_provider(call: CallProvider, token: Token, timeout_s: float) -> ProviderAnswer:
-    from mesos_actor.features.pools.shell.calls import perform  # most masters have no pool
-    from mesos_actor.features.pools.shell.provider import ProviderError
-
     verdict: ProviderVerdict = ""
     try:
         return perform(call, token, timeout_s)

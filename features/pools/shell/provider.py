@@ -3,8 +3,6 @@
 The port makes a provider for each call, in a thread of its own. So a method may block, and keeps no state.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The provider whose hosts are jobs of a Slurm cluster, each on one node. (HyperQueue: automatic allocation)"""
 
-from __future__ import annotations
-
 import math
 import os
 import re

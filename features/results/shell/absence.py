@@ -1,7 +1,5 @@
 """Tells a reader why the saved results lack a file."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Callable
 
@@ -14,7 +12,7 @@ from mesos_actor.runtime.clients.removal_text import DELETED, utc_text
 BEHIND_LINK = "it is or lies behind a symbolic link, whose target is saved only under its own name"
 """The error for a path that leads through a link."""
 
-Pages = Callable[[str, str], FileList | None]
+type Pages = Callable[[str, str], FileList | None]
 """Returns the saved page of a listing, by its path and its `after`."""
 
 

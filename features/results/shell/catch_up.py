@@ -5,11 +5,9 @@ A round reads each other master's list of changes from where the last round has 
 fetches, expiries and deletions. All that was saved before a round is here once a majority's lists are read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from mesos_actor.features.results.shell.store import ResultStore
 from mesos_actor.protocol.ids import Address, OperationId
@@ -31,11 +29,10 @@ PATIENCE_US = (1_000_000, 2_000_000, 4_000_000)
 MAX_REQUESTS = 16
 """The most requests of operators that are remembered."""
 
-T = TypeVar("T")
-Steps: TypeAlias = Generator[tuple[Address, ListChanges | ReadPieces] | Callable[[ResultStore], object], Any, T]
+type Steps[T] = Generator[tuple[Address, ListChanges | ReadPieces] | Callable[[ResultStore], object], Any, T]
 """A round yields requests to other masters and work for its own store. It is sent the results, or None for a master
 that is silent."""
-UseStore = Callable[[Callable[[ResultStore], Any], Callable[[Any], None]], None]
+type UseStore = Callable[[Callable[[ResultStore], Any], Callable[[Any], None]], None]
 Compare = Callable[[tuple[SavedSandbox, ...], int, ResultStore], list[SavedSandbox]]
 Copy = Callable[[SavedSandbox, tuple[ResultPiece, ...], ResultStore], tuple[str]]
 

@@ -4,8 +4,6 @@ It has one row for each sandbox, whose number grows with each change. The row ou
 deleted. So no master brings the sandbox back, and readers are told what has become of it.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from typing import NamedTuple
 

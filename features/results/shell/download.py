@@ -1,7 +1,5 @@
 """An agent's port `workdirs`: the fetcher's threads download archives from the masters through it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading
@@ -11,6 +9,7 @@ from io import BufferedReader
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import IO
+lazy import tempfile
 
 from msgspec.structs import replace
 
@@ -68,8 +67,6 @@ class WorkdirsPort:
         self, uri: Uri, framework_id: FrameworkId, directory: Path, cancelled: threading.Event
     ) -> BufferedReader:
         """Return the verified archive, as a file without a name in `directory`. Blocks. Raises FetchError, OSError."""
-        import tempfile  # most agents never download
-
         name = WorkdirName.parse(uri.path.removeprefix(WORKDIR_SCHEME))
         if name is None:
             raise FetchError("the folder was never sent; submit the job with the command mesos-actor")

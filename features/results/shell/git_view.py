@@ -1,7 +1,5 @@
 """Asks git about a local folder: which files it ignores, which it tracks, and at which commit the folder is."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Puts the leader's requests about whole jobs to the stores of all masters, and merges the answers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 
@@ -21,7 +19,7 @@ EXPIRY_US = 60_000_000
 OWN = Address("")
 """The sender of the answer from this master's store."""
 
-Key = tuple[str, str, str, bool]
+type Key = tuple[str, str, str, bool]
 
 
 def _key_of(question: AskSavedJobs) -> Key:

@@ -12,8 +12,6 @@
 No file is opened, so a folder that is too large is refused before anything is read.
 """
 
-from __future__ import annotations
-
 import enum
 import os
 import stat

@@ -1,7 +1,5 @@
 """Has the masters copy saved results and workdirs when one is added or removed, and waits for that."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

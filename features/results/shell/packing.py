@@ -1,7 +1,5 @@
 """Packs a local folder as a .tar.gz with its times and modes. listing.py decides what the archive holds."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat
@@ -12,7 +10,8 @@ from collections.abc import Container, Generator, Mapping
 from functools import cached_property
 from itertools import islice
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, NamedTuple
+from typing import IO, Any, NamedTuple
+lazy import tarfile
 
 from mesos_actor.features.results.shell.listing import Entry, Listing, Omission
 from mesos_actor.features.results.shell.stamps import stamp_of
@@ -21,9 +20,6 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.resources.text import size_text
 from mesos_actor.protocol.validation.workdirs import MAX_WORKDIR_BYTES, REQUIRED_LINK
 from mesos_actor.runtime.progress import activity
-
-if TYPE_CHECKING:
-    import tarfile
 
 MAX_NAMED = 5
 """The most paths of one kind that a message about a folder names."""
@@ -174,8 +170,6 @@ class Folder:
 
     def pack(self, file: IO[bytes], level: int = 1) -> None:
         """Write the archive to `file`, compressed at gzip's `level`. Raises InvalidInput."""
-        import tarfile  # an unchanged folder does not need it
-
         entries = self.listing.entries
         first_names: dict[tuple[int, int], str] = {}
         with (
@@ -194,8 +188,6 @@ class Folder:
 
     def _pack_entry(self, archive: tarfile.TarFile, entry: Entry, first_names: dict[tuple[int, int], str]) -> None:
         """`first_names` maps the device and inode of each packed file to its name, for hard links."""
-        import tarfile
-
         member = tarfile.TarInfo(entry.name)
         member.mode = stat.S_IMODE(entry.found.st_mode)
         if self._keeps_times and entry.found.st_mtime > 0:

@@ -6,13 +6,10 @@ it, and therefore it is lost if a majority lacks it. A master that was away asks
 it has copied that (catch_up.py).
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
 
 from msgspec import DecodeError, Struct
 from msgspec.structs import replace
@@ -72,8 +69,7 @@ PRUNE_AGAIN_US = 10_000_000
 """The shortest interval at which they are deleted to make space for a save. Each time visits all old unfetched ones."""
 _OWN = Address("")
 
-T = TypeVar("T")
-Key = tuple[Address, Principal, OperationId]
+type Key = tuple[Address, Principal, OperationId]
 
 
 class _Poll(Struct, eq=False):
@@ -274,7 +270,7 @@ class ResultsPort:
         if question.action == "find-old":  # it comes regularly, and only once all masters can supply copies
             self._catch_up.begin()
 
-    def _answer_if_able(self, use: Callable[[ResultStore], T], then: Callable[[T], None]) -> None:
+    def _answer_if_able[T](self, use: Callable[[ResultStore], T], then: Callable[[T], None]) -> None:
         def done(result: T | str) -> None:
             self._work -= 1
             if not isinstance(result, str):
@@ -341,7 +337,7 @@ class ResultsPort:
         now_us = self._outlet.now_us()
         self._run(lambda store: store.prune(now_us - self.retention.max_age_us, now_us), lambda _result: None)
 
-    def _run(self, use: Callable[[ResultStore], T], then: Callable[[T | str], None]) -> None:
+    def _run[T](self, use: Callable[[ResultStore], T], then: Callable[[T | str], None]) -> None:
         """Use the store on its thread. `then` gets the result, or the text of an error, which is also logged."""
 
         def work() -> T | str:

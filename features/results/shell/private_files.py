@@ -1,7 +1,5 @@
 """Tells which local files must not travel with a folder. The whole team can read a task's copy."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

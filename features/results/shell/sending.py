@@ -1,7 +1,5 @@
 """Uploads a client's folder to the masters, unless they have it already."""
 
-from __future__ import annotations
-
 import hashlib
 import tempfile
 from collections.abc import AsyncIterator, Iterator
@@ -18,6 +16,7 @@ from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.runtime.client import Client, new_id, refusal_error
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity
+lazy from mesos_actor.runtime.clients.pipeline import Pipeline
 
 MAX_ATTEMPTS = 10
 """The most times that an upload begins again without a piece having been stored."""
@@ -107,8 +106,6 @@ async def _upload(client: Client, role: str, name: WorkdirName, archive: IO[byte
 
 async def _send_to_leader(client: Client, pieces: Iterator[SendWorkdir]) -> AsyncIterator[int]:
     """Yield the size of each piece that is stored, in order, until one is lost."""
-    from mesos_actor.runtime.clients.pipeline import Pipeline
-
     leader = client.known_leader
     flow = client.uploads.of(leader, STORE_WINDOW_BYTES)
     with closing(Pipeline[SendWorkdir](client)) as pipeline:

@@ -4,8 +4,6 @@ A **stamp** is a digest of what `stat` says about the files, like git's index. I
 program can set back, so an edit that keeps the size and the date still changes the stamp.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

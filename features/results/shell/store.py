@@ -8,8 +8,6 @@ declared files, and those leave a part to workdirs.
 A workdir is stored as a sandbox with one file. It counts as declared, and never expires, until the leader releases it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 from collections import Counter

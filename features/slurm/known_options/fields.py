@@ -1,7 +1,5 @@
 """The fields of Slurm's listings for things that do not exist here, or are not recorded."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 NULL = "(null)"

@@ -1,7 +1,5 @@
 """The options of `sbatch`, `srun` and `salloc`."""
 
-from __future__ import annotations
-
 from mesos_actor.features.slurm.known_options.rows import Table, done, harmless, hint, refused
 
 _NO_BINDING = "tasks are not bound to sockets, cores or threads"

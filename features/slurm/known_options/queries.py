@@ -1,7 +1,5 @@
 """The options of the Slurm commands that list or change existing jobs, nodes and accounts."""
 
-from __future__ import annotations
-
 from mesos_actor.features.slurm.known_options.rows import Table, done, harmless, hint, refused
 
 _ONE_CLUSTER = "there is one cluster"

@@ -4,12 +4,10 @@ An option is a word such as `user,users|u=`: its long names, perhaps a letter, a
 may have one. The commands see it under its first name.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Literal, NamedTuple
 
-Support = Literal["done", "harmless", "hint", "refused"]
+type Support = Literal["done", "harmless", "hint", "refused"]
 
 
 class Row(NamedTuple):

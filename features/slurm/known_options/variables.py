@@ -1,7 +1,5 @@
 """Slurm's environment variables that stand for no option: those that the commands read, and those that a job gets."""
 
-from __future__ import annotations
-
 from mesos_actor.features.slurm.known_options.rows import done, harmless
 
 INPUT = (

@@ -1,7 +1,5 @@
 """The queries and requests that Slurm's commands send to the cluster, which they find as `mesos-actor` does."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import getpass
@@ -11,7 +9,7 @@ import re
 import sys
 from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from mesos_actor.features.job_client.shell import job_requests
 from mesos_actor.features.jobs.summary import has_ended, instance_of
@@ -26,11 +24,15 @@ from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.instructions import AnyInstruction
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.features.job_client.shell.admitting.time_limits import ask_time_limit
+lazy from mesos_actor.features.slurm.shell import ended
+lazy from mesos_actor.features.slurm.shell.ended import restore_dropped_logs
+lazy from mesos_actor.features.slurm.shell.moments import to_iso
+lazy from mesos_actor.protocol.instructions import AnyInstruction
+lazy from mesos_actor.protocol.messages.clients import Needs, TimeRequest
+lazy from mesos_actor.protocol.resources.bundle import Resources
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.runtime.moments import parse_moment
 
 MIN_JOB_AGE_S = 300
 """How long `squeue` and `scontrol` list a job that has ended."""
@@ -60,7 +62,7 @@ def user_name() -> str:
         return Request.decode(os.environ[REQUEST]).user
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return str(os.getuid())
 
 
@@ -116,11 +118,6 @@ async def ask_time_limit_s(
 ) -> int:
     """Return the time limit of a new job in `role`, or of the job `framework_id`. None asks for the default. Raises
     InvalidInput if it is too long."""
-    # Imported here, because `squeue` would pay for defining the messages of all requests.
-    from mesos_actor.features.job_client.shell.admitting.time_limits import ask_time_limit
-    from mesos_actor.protocol.messages.clients import Needs, TimeRequest
-    from mesos_actor.protocol.resources.bundle import Resources
-
     asked_ms = None if asked_s is None else asked_s * 1_000
     partitions = tuple(partition.split(","))
     request = TimeRequest(Needs(Role(role), Resources()), asked_ms, partitions, FrameworkId(framework_id))
@@ -204,8 +201,6 @@ async def read_job_pages(
         yield await _complete(client, jobs, match)
         return
 
-    from mesos_actor.features.slurm.shell import ended  # plain `squeue` never needs the history
-
     if ids:
         yield await _complete(client, await ended.add_named_jobs(client, jobs, ids, age_s, match), match)
         return
@@ -218,8 +213,6 @@ async def read_job_pages(
 async def _complete(client: Client, jobs: list[SlurmJobRow], match: dict[str, str]) -> list[SlurmJobRow]:
     """Return the jobs with the logs that the registry has dropped, and warn of those that are too large."""
     if "ended_tasks" in match and any(job.has_dropped_log for job in jobs):
-        from mesos_actor.features.slurm.shell.ended import restore_dropped_logs
-
         jobs = await restore_dropped_logs(client, jobs, match)
 
     for job in jobs:
@@ -291,9 +284,6 @@ def unix_time_s(text: str, is_future: bool = False) -> int:
         offset, unit = relative.groups(default="")
         if unit in _UNITS_S:
             return int(now.timestamp()) + int(offset or 0) * _UNITS_S[unit]
-
-    from mesos_actor.features.slurm.shell.moments import to_iso  # `squeue` reads no times
-    from mesos_actor.runtime.moments import parse_moment
 
     iso = to_iso(text, now.date(), is_future=is_future)
     moment = parse_moment(iso, now, "next" if is_future else "today")

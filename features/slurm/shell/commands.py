@@ -1,12 +1,12 @@
 """Writes the executable wrapper scripts, such as `sbatch`, by which Slurm's commands are called."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
+lazy import shlex
 
 from mesos_actor.protocol.errors import NotFound
+lazy from mesos_actor.runtime.own_python import needed_library_path
 
 COMMANDS = (
     "sbatch",
@@ -78,10 +78,6 @@ def shared_wrapper_script() -> bytes:
 
 def _wrapper_script(name_in_python: bytes, name_in_shell: bytes) -> bytes:
     """Return the content of a command's file, given the code that makes its name the first argument."""
-    import shlex
-
-    from mesos_actor.runtime.own_python import needed_library_path
-
     libraries = needed_library_path()
     python = os.fsencode(sys.executable)
     shebang = b"#!%b -EPS\n" % python  # -E: a job's PYTHONPATH and PYTHONHOME are meant for its own Python

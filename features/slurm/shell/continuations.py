@@ -1,7 +1,5 @@
 """Submits the continuation of a Slurm job that has ended; see reopening.py."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.features.job_client.shell import job_requests

@@ -1,7 +1,5 @@
 """Reads ended Slurm jobs from the history, and reports the ids of jobs that the cluster has forgotten."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import AsyncIterator, Sequence

@@ -2,8 +2,6 @@
 leader's side.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,13 +1,11 @@
 """Formatting of times, sizes and job fields as Slurm writes them, and the output formats of `squeue` and `sinfo`."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from mesos_actor.features.slurm import hostlist
 from mesos_actor.features.slurm.allocation import Allocation, Node
@@ -19,7 +17,6 @@ from mesos_actor.features.slurm.options import Options, split_gres
 from mesos_actor.features.slurm.shell.cluster import belongs_to
 from mesos_actor.protocol.errors import InvalidInput
 
-T = TypeVar("T")
 _MAX_TIME_S = 1 << 35
 """The latest time that is formatted, about the year 3000. A time may come from another user's request, and `localtime`
 fails on huge ones.
@@ -292,7 +289,7 @@ def parsable_line(cells: Sequence[str], options: Options) -> str:
     return delimiter.join(cells) + ("" if "parsable2" in options else delimiter)
 
 
-class Field(NamedTuple, Generic[T]):
+class Field[T](NamedTuple):
     """A column of `squeue` or `sinfo`: its letter for `-o`, its names for `-O`, its header, and its value."""
 
     letter: str
@@ -307,7 +304,7 @@ def constant_field(constant: Constant) -> Field[Any]:
     return Field(constant.letter, constant.name, constant.header, lambda _: constant.text, is_constant=True)
 
 
-class Column(NamedTuple, Generic[T]):
+class Column[T](NamedTuple):
     """A field as a format places it: the text before it, and Python's specification of its width and alignment."""
 
     prefix: str
@@ -315,7 +312,7 @@ class Column(NamedTuple, Generic[T]):
     spec: str
 
 
-class Format(Generic[T]):
+class Format[T]:
     """The output format of `squeue` or `sinfo`: the columns that `--format` or `--Format` name, or else `default`.
     Raises InvalidInput.
     """
@@ -395,7 +392,7 @@ def _format_spec(width: int, *, aligns_right: bool, space_follows: bool = False)
     return f"<{width}.{width}"
 
 
-def _find_field(fields: Mapping[str, T], name: str, option: str) -> T:
+def _find_field[T](fields: Mapping[str, T], name: str, option: str) -> T:
     if name not in fields:
         raise InvalidInput(f"{option}: the field {name!r} is not supported; there are: {' '.join(fields)}")
     return fields[name]

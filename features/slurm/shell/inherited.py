@@ -1,7 +1,5 @@
 """The directory, umask and variables that a Slurm job or step inherits from the command that starts it."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Sequence

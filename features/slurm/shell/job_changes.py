@@ -3,8 +3,6 @@
 Each does all that it can, for all jobs of its list. What it has to leave out it names, and then it fails.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from itertools import groupby
@@ -21,6 +19,7 @@ from mesos_actor.features.slurm.shell import cluster
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.client import Client
+lazy from mesos_actor.features.slurm.shell.continuations import continue_job
 
 _KEYS = {name.lower(): key for name, key in SCONTROL_KEYS.by_name.items()}
 
@@ -139,8 +138,6 @@ async def _requeue(
     elif any(entry.state == COMPLETING for entry in job.entries):
         stopping = list(entries)
     else:
-        from mesos_actor.features.slurm.shell.continuations import continue_job  # it loads the scheduler
-
         await continue_job(client, job, ended, is_held=verb == "requeuehold")
 
     if stopping:

@@ -1,16 +1,20 @@
 """The entry point of all Slurm commands: runs one, and turns its error into a line and an exit status as Slurm does."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import sys
 import time
 from collections.abc import Callable
 from types import ModuleType
+lazy import gc
 
 from mesos_actor.features.slurm.shell.commands import COMMANDS, SLURM_VERSION, UnknownJob
 from mesos_actor.protocol.errors import MesosActorError, Unanswered, Unavailable
+lazy from mesos_actor._version import __version__
+lazy from mesos_actor.features.slurm.environment import input_variables
+lazy from mesos_actor.features.slurm.options import BadOption, hint_warnings, parse, read_count, usage, with_variables
+lazy from mesos_actor.features.slurm.shell.nodes.bridge import NAME, STEP_SERVER
+lazy from mesos_actor.runtime.standard_streams import guard_terminals
 
 JOB_COMMANDS = ("sbatch", "srun", "salloc")
 """The commands that submit a job."""
@@ -74,8 +78,6 @@ def run(name: str, *words: str) -> int:
 
 def report_error(name: str, error: Exception) -> int:
     """Print the error of the command `name`, and return its exit status."""
-    from mesos_actor.features.slurm.options import BadOption
-
     if isinstance(error, UnknownJob):
         print(f"slurm_load_jobs error: {error}", file=sys.stderr)
         return 1
@@ -100,11 +102,8 @@ def report_error(name: str, error: Exception) -> int:
 
 
 def _run_internal(name: str) -> int:
-    if name == "keeper":
-        from mesos_actor.features.slurm.shell.nodes.bridge import NAME, STEP_SERVER
-
-        if os.environ[NAME] == STEP_SERVER:  # so a node that has outlived an upgrade from 0.7 starts one too
-            name = "server"
+    if name == "keeper" and os.environ[NAME] == STEP_SERVER:
+        name = "server"
 
     module_name, _, function_name = INTERNAL[name].rpartition(".")
     module = importlib.import_module(f"{__package__}.{module_name}")
@@ -121,14 +120,6 @@ def load_command(name: str) -> ModuleType:
 
 
 def _run_command(name: str, words: list[str]) -> int:
-    # Imported here, because every task of a job loads this module and needs none of them.
-    import gc
-
-    from mesos_actor._version import __version__
-    from mesos_actor.features.slurm.environment import input_variables
-    from mesos_actor.features.slurm.options import hint_warnings, parse, read_count, usage, with_variables
-    from mesos_actor.runtime.standard_streams import guard_terminals
-
     guard_terminals()
     gc.set_threshold(100_000)  # nearly all that imports create stays in use
     command = load_command(name)

@@ -1,7 +1,5 @@
 """Converts Slurm's own notations for dates and times of day to ISO 8601."""
 
-from __future__ import annotations
-
 import re
 from datetime import date, timedelta
 

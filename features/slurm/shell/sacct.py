@@ -2,8 +2,6 @@
 log, in the registry or the history. The history adds what the tasks used.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import re

@@ -1,7 +1,5 @@
 """Slurm's command `sacctmgr`, which here only lists the user's accounts: the roles that `--account` can choose."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

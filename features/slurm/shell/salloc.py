@@ -4,8 +4,6 @@ the job by SLURM_JOB_ID.
 No connection holds the job, so it lasts through outages as any other does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

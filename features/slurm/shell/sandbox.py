@@ -5,8 +5,6 @@ Each byte in a FIFO is a signal's number. STEPS or SHELL is added to say whom it
 received that signal itself. A FIFO without a reader belongs to a step that has ended, however it did.
 """
 
-from __future__ import annotations
-
 import binascii
 import contextlib
 import json

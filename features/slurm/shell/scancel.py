@@ -1,7 +1,5 @@
 """Slurm's command `scancel`, which cancels or signals jobs and steps."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re
@@ -9,7 +7,6 @@ import signal
 import sys
 from collections.abc import Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.jobs.summary import has_ended
 from mesos_actor.features.slurm.hostlist import split_items
@@ -29,10 +26,8 @@ from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import CANCELLED
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import agent_of, result_of
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.features.slurm.shell.steps.requests import signal_step
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 OPTIONS = SCANCEL
 """The options that `scancel` takes."""
@@ -163,8 +158,6 @@ async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> in
 
 
 async def _signal_steps(client: Client, steps: Sequence[JobStep], number: int) -> None:
-    from mesos_actor.features.slurm.shell.steps.requests import signal_step
-
     for step in steps:
         if step.step_id == BATCH:
             await _signal(client, step.entry.job, [step.entry], SHELL + number)

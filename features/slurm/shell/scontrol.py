@@ -1,12 +1,9 @@
 """Slurm's command `scontrol`, which shows and changes jobs, and shows the cluster."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, groupby, repeat
-from typing import TypeVar
 
 import msgspec
 
@@ -29,8 +26,8 @@ from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.health import HostMeasured
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import new_id
-
-T = TypeVar("T")
+lazy from mesos_actor.features.slurm.shell.steps.lines import describe_steps
+lazy from mesos_actor.runtime.fan_out import fan_out
 
 OPTIONS = SCONTROL
 """The options that `scontrol` takes."""
@@ -51,7 +48,7 @@ LOAD_TIMEOUT_S = 3
 """How long a host may take to report its load."""
 MAX_ASKED_HOSTS = 200
 """The most hosts that are asked for their load, each over a connection of its own. Further hosts show N/A."""
-Record = Sequence[Mapping[str, object]]
+type Record = Sequence[Mapping[str, object]]
 """The lines that `scontrol show` prints for one job, node or other subject, each with its keys and values."""
 
 
@@ -136,8 +133,6 @@ async def _read_load(client: Client, host: Host) -> HostMeasured | None:
 
 
 async def _read_nodes(client: Client, text: str) -> list[Record]:
-    from mesos_actor.runtime.fan_out import fan_out
-
     hosts = _select_records({host.name: host for host in await cluster.read_hosts(client)}, text)
     loads = await fan_out(hosts[:MAX_ASKED_HOSTS], lambda host: _read_load(client, host))
     return list(map(_node_record, hosts, chain(loads, repeat(None))))
@@ -190,7 +185,7 @@ def _partition_records(hosts: Sequence[Host], times: Mapping[str, cluster.Partit
     return records
 
 
-def _select_records(records: Mapping[str, T], text: str) -> list[T]:
+def _select_records[T](records: Mapping[str, T], text: str) -> list[T]:
     """Return the records that a list names; for an empty one, all. Raises NotFound."""
     names = hostlist.expand(text) or list(records)
     for name in names:
@@ -244,8 +239,6 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
     elif subject == "job":
         _show_jobs(text, is_one_line)
     elif subject == "step":
-        from mesos_actor.features.slurm.shell.steps.lines import describe_steps
-
         _print_records(describe_steps(text), is_one_line)
     elif subject == "node":
         _print_records(cluster.connection().call(lambda client: _read_nodes(client, text)), is_one_line)

@@ -1,7 +1,5 @@
 """Slurm's command `sinfo`, which lists the partitions and their nodes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The history gives its jobs by their ends, and `sacct` prints them by their numbe
 it was requeued, and then only its newest row counts.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager

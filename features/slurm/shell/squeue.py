@@ -1,7 +1,5 @@
 """Slurm's command `squeue`, which lists the jobs that wait or run."""
 
-from __future__ import annotations
-
 import time
 
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME
@@ -24,6 +22,8 @@ from mesos_actor.features.slurm.shell.formats import (
     scheduled_nodes,
     start_s,
 )
+lazy from mesos_actor.features.slurm.shell.reports.queue_json import print_jobs
+lazy from mesos_actor.features.slurm.shell.steps.lines import print_queue
 
 OPTIONS = SQUEUE
 """The options that `squeue` takes."""
@@ -175,8 +175,6 @@ def main(options: Options, words: list[str]) -> None:
     if options.keys() >= {"json", "steps"}:
         raise BadOption("--json lists only jobs; for steps, use --format")
     if "steps" in options:
-        from mesos_actor.features.slurm.shell.steps.lines import print_queue
-
         print_queue(options, words)
         return
 
@@ -203,8 +201,6 @@ def main(options: Options, words: list[str]) -> None:
     default_order = "S,-Q" if "start" in options else "P,t,-Q"
     entries = table.sorted(entries, options.get("sort", default_order))
     if "json" in options:
-        from mesos_actor.features.slurm.shell.reports.queue_json import print_jobs
-
         print_jobs(entries)
         return
 

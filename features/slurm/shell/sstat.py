@@ -1,11 +1,9 @@
 """Slurm's command `sstat`, which measures the running tasks of steps on their nodes, at the moment of the call."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -20,9 +18,7 @@ from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.clients.agent_client import agent_of, read_usage
 from mesos_actor.runtime.fan_out import fan_out
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 OPTIONS = SSTAT
 """The options that `sstat` takes."""

@@ -1,7 +1,5 @@
 """Warns an operator of what an access table does not protect, and of what a change to the table takes away."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

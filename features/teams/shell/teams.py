@@ -1,7 +1,5 @@
 """Reads the cluster's teams, and replaces them with those of a file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
@@ -28,7 +26,7 @@ from mesos_actor.protocol.validation.quotas import INVALID
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import tell
 
-FindOrphans = Callable[[Connection, Access, Access], list[str]]
+type FindOrphans = Callable[[Connection, Access, Access], list[str]]
 """Describes the jobs that could start no more tasks if the first access table gave way to the second."""
 
 

@@ -1,7 +1,5 @@
 """`Cluster`: a program's connection to its actors on a real cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading
@@ -47,6 +45,8 @@ from mesos_actor.runtime.credentials import Masters, credentials
 from mesos_actor.runtime.logs import Log, ProgramLog
 from mesos_actor.runtime.session import client_session
 from mesos_actor.transport.routing.routes import Routes, relay_pass
+lazy from mesos_actor.features.user_actors.shell.packing import pack
+lazy from mesos_actor.features.user_actors.shell.sources import source_digest
 
 MAX_STAND_IN_BYTES = 64 << 10
 """Limit on each value that goes with a script's top. An actor's code is stored in the registry, so it must be small."""
@@ -187,11 +187,6 @@ class Cluster(ThreadedCluster):
         return self._programs[key]
 
     def _pack(self, kind: type[Actor], task: TaskSpec, wanted: Environment) -> Packed:
-        from mesos_actor.features.user_actors.shell.packing import (
-            pack,  # a program that only calls actors needs no pickler
-        )
-        from mesos_actor.features.user_actors.shell.sources import source_digest
-
         self._check_open()
         archive, name = self._modules.archive()
         program, has_top = self._describe(task, wanted)

@@ -1,7 +1,5 @@
 """`InProcessCluster`: actors in one thread of the calling process, without masters, agents or sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

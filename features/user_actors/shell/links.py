@@ -1,7 +1,5 @@
 """The links from one process to the workers that it calls. A link is dialled by its first frame."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Pickles an actor's class for workers: by name if they can import it, and otherwise by value."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import pickle

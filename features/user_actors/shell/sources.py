@@ -4,8 +4,6 @@ Bytecode lacks constants, class attributes and defaults. Their values may differ
 `START = time.time()` does, so the statements that set them are compared.
 """
 
-from __future__ import annotations
-
 import ast
 import sys
 from functools import lru_cache
@@ -44,7 +42,7 @@ def _statements_by_name(file: str, _spec_id: int) -> dict[str, list[ast.stmt]]:
     """Return a module's top-level definitions. It is read again only after a reload, which replaces its spec."""
     try:
         body = ast.parse(Path(file).read_bytes()).body if file.endswith(".py") else []
-    except (OSError, SyntaxError):  # deleted or edited since its import; the bytecode is still compared
+    except OSError, SyntaxError:  # deleted or edited since its import; the bytecode is still compared
         return {}
 
     found: dict[str, list[ast.stmt]] = {}

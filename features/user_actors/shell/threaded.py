@@ -1,7 +1,5 @@
 """The base of the clusters whose client runs in a thread, so that any thread or event loop can call actors."""
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import random
@@ -25,6 +23,7 @@ from mesos_actor.protocol.errors import LocalError, MesosActorError
 from mesos_actor.runtime.clients.client_thread import ClientThread
 from mesos_actor.runtime.logs import Log, ProgramLog
 from mesos_actor.runtime.loop_signals import ends_by_interrupt
+lazy from mesos_actor.features.workers.shell.variables import put
 
 MAX_PENDING = 20_000
 """Limit on a program's unfinished calls, at which `ask` and `tell` block."""
@@ -171,10 +170,6 @@ class ThreadedCluster(BaseCluster):
             self._warn(f"on_dead_letter has raised {error!r}")
 
     def _put(self, value: Any) -> Handle:
-        from mesos_actor.features.workers.shell.variables import (
-            put,  # a program that only calls actors needs no pickler
-        )
-
         return put(value)
 
     def _pause(self, for_s: float) -> None:

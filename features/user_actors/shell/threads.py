@@ -1,7 +1,5 @@
 """The part of a worker's platform that every real process shares: its clock, threads, tracebacks and arrays."""
 
-from __future__ import annotations
-
 import queue
 import sys
 import threading

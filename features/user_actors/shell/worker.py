@@ -1,7 +1,5 @@
 """The program of a worker of actors, which an agent starts as `python -m mesos_actor.actor_worker`."""
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import fcntl
@@ -37,6 +35,7 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.runtime.session import run_executor
 from mesos_actor.transport.lane import SharedLaneListener
 from mesos_actor.transport.routing.routes import Routes
+lazy from mesos_actor.features.user_actors.shell.packing import pack_child
 
 OLDEST_PYTHON = (3, 15)
 """The oldest version on which this release can be installed."""
@@ -140,8 +139,6 @@ class WorkerPlatform(ThreadPlatform):
         return self._output.read()
 
     def pack(self, kind: type[Actor]) -> bytes:
-        from mesos_actor.features.user_actors.shell.packing import pack_child  # only a parent needs a pickler
-
         return pack_child(kind, self._code, unpack_modules(self._sandbox))
 
     def close(self) -> None:

@@ -4,17 +4,16 @@ none of their libraries.
 Contiguous NumPy arrays of numbers need no help, and neither do whole Arrow arrays. pandas consists of those two.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from importlib import import_module
 from pickle import PickleBuffer
 from typing import Any
+lazy import ctypes
 
 from mesos_actor.features.workers.values import MIN_BUFFER_BYTES
 
-Reduced = tuple[Any, ...] | None
+type Reduced = tuple[Any, ...] | None
 """The result of a reducer, in the form of `__reduce__`; None leaves the object to pickle."""
 
 
@@ -64,8 +63,6 @@ def _reduce_storage(storage: Any) -> Reduced:
         return None
     if not storage.nbytes():
         return _make_storage, (bytearray(),)
-    import ctypes
-
     memory: Any = (ctypes.c_ubyte * storage.nbytes()).from_address(storage.data_ptr())
     memory.owner = storage
     return _make_storage, (PickleBuffer(memory),)
@@ -102,7 +99,7 @@ def _reduce_arrow(value: Any) -> Reduced:
         if value.get_total_buffer_size() - value.nbytes < MIN_BUFFER_BYTES:
             return None
         return tuple(arrow.concat_arrays([value]).__reduce__())
-    except (arrow.ArrowException, TypeError):  # a type that Arrow cannot measure or join travels whole
+    except arrow.ArrowException, TypeError:  # a type that Arrow cannot measure or join travels whole
         return None
 
 

@@ -3,12 +3,12 @@
 This runs as the task, so with its user and limits. It imports little, because every worker's start waits for it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys
 from pathlib import Path
+lazy import filecmp
+lazy import shutil
 
 from mesos_actor.features.workers.shell.caches import (
     VERSION,
@@ -18,6 +18,7 @@ from mesos_actor.features.workers.shell.caches import (
     hold,
     split_description,
 )
+lazy from mesos_actor.features.workers.shell.building import build_as_executor
 
 IMAGE_WORKDIR = "MESOS_ACTOR_IMAGE_WORKDIR"
 """The variable that holds the working directory of a worker's image, which is put on Python's path."""
@@ -52,8 +53,6 @@ def enter(module: str, sends_progress: bool = True) -> None:
             if hold(directory) and not own_packages:
                 python = activate(directory)
             else:
-                from mesos_actor.features.workers.shell.building import build_as_executor
-
                 python = build_as_executor(directory, description, own_packages, sends_progress)
         elif is_this_interpreter(python):
             return
@@ -89,9 +88,6 @@ def is_this_interpreter(python: str) -> bool:
     """Whether the command `python` would start the running interpreter, in the same virtual environment if any."""
     if python == sys.executable:
         return True
-
-    import filecmp
-    import shutil
 
     path = shutil.which(python)
     environment = _virtual_environment(sys.executable)

@@ -1,7 +1,5 @@
 """Builds Python environments with uv, and bounds their cache. This runs as the task that needs one."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import gzip
@@ -22,6 +20,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import webencodings
+lazy from uv import find_uv_bin
 
 from mesos_actor.actors.executor import Executor
 from mesos_actor.features.job_client.shell.sending.mirrors import Mirror, find_mirror, hide_passwords
@@ -298,8 +297,6 @@ def _create_venv(directory: Path, python: str, mirror: Mirror, tell: Callable[[s
 
 
 def _uv(directory: Path, mirror: Mirror, tell: Callable[[str], object], *arguments: str) -> None:
-    from uv import find_uv_bin
-
     # The cache lies beside the environments, because hard links do not cross file systems.
     command = [find_uv_bin(), f"--cache-dir={directory.with_name(UV_CACHE)}", *arguments]
     env = UV_DEFAULTS | mirror.env

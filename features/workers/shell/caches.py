@@ -1,7 +1,5 @@
 """The location of a user's caches on a host, and the functions that find and lock a Python environment in them."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import json
@@ -41,7 +39,7 @@ def cache_directory(kind: str) -> Path:
         cache = Path(caches, "mesos-actor", kind).absolute()
         cache.mkdir(0o700, parents=True, exist_ok=True)
         cache.touch()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         cache = Path(f"/var/tmp/mesos-actor-{kind}-{uid}")
         cache.mkdir(0o700, exist_ok=True)
     return cache

@@ -4,8 +4,6 @@ What a script has defined goes by name, and so does what a library exports. Any 
 without the script's globals, which travel as variables; see namespace.py.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dis
 import functools

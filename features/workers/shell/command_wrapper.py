@@ -4,8 +4,6 @@ Each task of a sweep passes here, and only the first one builds. So this loads n
 few small modules, until there is something to install.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys
@@ -16,6 +14,7 @@ from mesos_actor.features.workers.shell.caches import VERSION, directory_of, hol
 from mesos_actor.features.workers.shell.entering import activate_with_own_packages, describe_requirements
 from mesos_actor.protocol.environment import SANDBOX
 from mesos_actor.protocol.errors import InvalidInput
+lazy from mesos_actor.features.workers.shell.building import prepare_for_command
 
 
 def run_command(packages: list[str], argv: list[str]) -> None:
@@ -29,8 +28,6 @@ def run_command(packages: list[str], argv: list[str]) -> None:
         directory = directory_of(description)
 
         if not hold(directory) or own_packages:
-            from mesos_actor.features.workers.shell.building import prepare_for_command
-
             prepare_for_command(directory, description, wanted.text, own_packages, sandbox)
         activate_with_own_packages(directory, sandbox)
 

@@ -5,13 +5,12 @@ cloudpickle drops the annotations of a class, fails on an annotation that names 
 the script's globals along with a forward reference.
 """
 
-from __future__ import annotations
-
 import contextlib
 import typing
 from collections.abc import Iterable, Iterator
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
+lazy import annotationlib
 
 from mesos_actor.features.workers.shell.arrays import Reduced
 
@@ -21,8 +20,6 @@ def _annotations_as_text(owner: type | FunctionType) -> dict[str, str] | None:
     try:
         owner.__annotations__  # noqa: B018 - evaluates them
     except Exception:  # noqa: BLE001 - an annotation is the user's code
-        import annotationlib  # a worker on an older Python never gets here
-
         return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)
     return None
 
@@ -100,7 +97,7 @@ def _forward_reference(text: str, module: str | None, is_class: bool) -> Any:
 
 
 def _type_parameter(name: str, constraints: tuple[Any, ...], bound: Any) -> Any:
-    return typing.TypeVar(name, *constraints, bound=bound, infer_variance=True)
+    return typing.TypeVar(name, *constraints, bound=bound, infer_variance=True)  # noqa: TID251
 
 
 def _sentinel(name: str) -> Any:

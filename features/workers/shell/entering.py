@@ -1,7 +1,5 @@
 """Names and activates a built Python environment. Each task with packages imports this, so it loads little."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

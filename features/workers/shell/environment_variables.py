@@ -1,7 +1,5 @@
 """The environment variables that a program's workers get: those that its code names, except credentials."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -1,13 +1,11 @@
 """Turns a program's `packages=`, `python=` and image into the environment of its workers."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -18,10 +16,8 @@ from mesos_actor.features.workers.shell.entering import describe_requirements
 from mesos_actor.features.workers.shell.modules import target_records
 from mesos_actor.features.workers.shell.process_settings import interpreter_variables
 from mesos_actor.protocol.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.specs.jobs import TaskSpec
-    from mesos_actor.features.workers.shell.program import Program
+lazy from mesos_actor.features.jobs.specs.jobs import TaskSpec
+lazy from mesos_actor.features.workers.shell.program import Program, describe_program
 
 MAX_REQUIREMENTS_BYTES = 900_000
 """Limit on an environment's compressed requirements. They must fit into one record of the actors' supervisor."""
@@ -75,8 +71,6 @@ def with_interpreter_variables(task: TaskSpec) -> TaskSpec:
 def describe_process(task: TaskSpec, environment: Environment, *, has_own_python: bool, **options: Any) -> Program:
     """Describe this process for workers with the keys `task`. `options` are those of `describe_program`. Raises
     OSError."""
-    from mesos_actor.features.workers.shell.program import describe_program  # a command needs no pickler
-
     # Beside the files that were sent, unless the user has named a directory.
     cwd = task.cwd or ("." if task.workdir or task.uris or task.files else "")
     requirements = gzip.decompress(environment.requirements).decode() if environment.requirements else ""

@@ -7,8 +7,6 @@ A cache belongs to its user, who can put links and anything else there. So the a
 with that user's rights.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os
@@ -20,6 +18,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
+
+lazy import psutil  # environments do not have it
 
 from mesos_actor.features.workers.shell.caches import DESCRIPTION_FILE, PACKAGE
 
@@ -172,8 +172,6 @@ class _Place(NamedTuple):
 
 
 def _places(work_dir: Path) -> Iterator[_Place]:
-    import psutil  # environments do not have it
-
     for pattern, parent, cache in (
         ("*", work_dir / "homes", f".cache/{_CACHE}"),
         ("mesos-actor-environments-*", Path("/var/tmp"), "."),
@@ -237,7 +235,7 @@ def main() -> None:
         try:
             if os.getuid() in (0, place.user_id):
                 _free_in(place, work_dir.stat().st_dev, wanted_bytes)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue  # most accounts have no cache
         except (OSError, RecursionError) as error:
             sys.stderr.write(f"{place.base}: {error}\n")

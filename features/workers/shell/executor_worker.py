@@ -2,8 +2,6 @@
 comes from a user who may run commands here.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 import traceback

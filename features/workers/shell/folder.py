@@ -4,8 +4,6 @@ Such a call would find no input, take a default, or lose its output, and would e
 works in an empty directory, and each use of a relative path raises FolderMissing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

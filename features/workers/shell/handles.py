@@ -1,7 +1,5 @@
 """Support for objects that use the cluster from inside a call, such as references to actors."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 
 

@@ -4,8 +4,6 @@ A worker imports those modules anew, and then takes the program's small values w
 describes its host, such as a module's path, a device or the number of cores.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import os
@@ -70,7 +68,7 @@ def source_of(module: ModuleType) -> str:
     file = Path(module.__file__ or "")
     try:
         return decode_source(file.read_bytes()) if file.suffix == ".py" else ""
-    except (OSError, SyntaxError, ValueError):
+    except OSError, SyntaxError, ValueError:
         return ""
 
 
@@ -84,7 +82,7 @@ class _Analysis(NamedTuple):
 def _analyse(module: ModuleType) -> _Analysis:
     try:
         tree = parse(source_of(module))
-    except (SyntaxError, ValueError):  # it has been edited since its import
+    except SyntaxError, ValueError:  # it has been edited since its import
         tree = ast.Module([], [])
 
     of_the_host: set[str] = set()
@@ -152,7 +150,7 @@ def read_module_settings(modules: list[ModuleType]) -> list[Setting]:
 def _is_equal(first: Any, second: Any) -> bool:
     try:
         return bool(first == second)
-    except (ValueError, TypeError, RuntimeError):  # it holds an array
+    except ValueError, TypeError, RuntimeError:  # it holds an array
         return False
 
 

@@ -4,8 +4,6 @@ That is the one way in which modules reach the workers of calls and of actors. A
 (`with_modules`), its agent fetches the archive through the host's cache, and the worker unpacks it (`unpack_modules`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time
@@ -15,6 +13,7 @@ from typing import IO, NamedTuple
 from mesos_actor.actors.framework import Framework
 from mesos_actor.protocol.errors import InvalidInput, LocalError, MesosActorError, Unavailable
 from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.features.results.shell.sending import send_folder
 
 RENEW_S = 600.0
 """The time after which a program that still needs its modules sends them again, which costs one query. The masters keep
@@ -38,8 +37,6 @@ class _Archive(NamedTuple):
 
 def store_modules(cluster: Connection, role: str, archive: bytes) -> str:
     """Send the archive unless the masters have it, and return its workdir's name. Raises InvalidInput, Unavailable."""
-    from mesos_actor.features.results.shell.sending import send_folder  # many programs have no modules of their own
-
     try:
         return send_folder(cluster, role, _Archive(archive))
     except InvalidInput as error:

@@ -1,7 +1,5 @@
 """Collects the modules of the program that are not installed, to send them with its calls and actors."""
 
-from __future__ import annotations
-
 import ast
 import csv
 import io
@@ -19,6 +17,7 @@ from typing import Any, NamedTuple
 
 from mesos_actor.features.workers.environment import digest_of
 from mesos_actor.protocol.errors import InvalidInput
+lazy from mesos_actor.features.results.shell.listing import Listing
 
 MAX_MODULES_BYTES = 16 << 20
 """Limit on the total source size. Larger projects should be installed on the agents."""
@@ -143,7 +142,7 @@ def _imports_of(script: Path, root: Path) -> set[Path]:
     for path in (waiting := list(found)):
         try:
             tree = parse(path.read_bytes())
-        except (OSError, SyntaxError, ValueError):
+        except OSError, SyntaxError, ValueError:
             continue  # not Python source, for example a frozen program
         package = path.parent.relative_to(root).parts if path.is_relative_to(root) else ()
         for name in _imported_names(tree, package):
@@ -271,8 +270,6 @@ def _package_files(package: Path, are_modules: bool, limit_bytes: int) -> list[P
 
 def _list_package(package: Path, are_modules: bool, limit_bytes: int, follows_folders: bool) -> tuple[list[Path], bool]:
     """Return the files and folders and True, or none and False if they exceed a limit. Names what it leaves out."""
-    from mesos_actor.features.results.shell.listing import Listing  # many programs have no package
-
     links = []
 
     def skips(child: os.DirEntry[str]) -> bool:

@@ -4,8 +4,6 @@ Each call brings the **variables** of the script that it may use; variables.py c
 process's own value only if the program has changed it. So a generator advances, and a cache fills, from call to call.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import sys
@@ -105,7 +103,7 @@ def read_place(owner: Any, step: str | int) -> Any:
         return vars(owner).get(step, ABSENT) if isinstance(owner, type) else getattr(owner, step, ABSENT)
     try:
         return owner.__closure__[step].cell_contents
-    except (AttributeError, TypeError, IndexError, ValueError):  # the last: an empty cell
+    except AttributeError, TypeError, IndexError, ValueError:  # the last: an empty cell
         return ABSENT
 
 
@@ -118,7 +116,7 @@ def _write_place(owner: Any, step: str | int, value: Any) -> None:
         owner.__closure__[step].cell_contents = value
 
 
-ShortPickle = Callable[[Any, Script, int], bytes | None]
+type ShortPickle = Callable[[Any, Script, int], bytes | None]
 
 
 class _Seen(NamedTuple):

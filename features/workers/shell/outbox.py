@@ -2,8 +2,6 @@
 fetch them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os
@@ -13,6 +11,8 @@ import weakref
 from functools import cache
 from typing import BinaryIO
 from weakref import WeakKeyDictionary, WeakValueDictionary
+
+lazy from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from mesos_actor.features.workers.shell.unpickling import HUGE_BYTES, allocate, has_ample_space, map_file
 from mesos_actor.features.workers.values import (
@@ -30,6 +30,8 @@ from mesos_actor.features.workers.values import (
     Written,
 )
 from mesos_actor.protocol.flow import PIECE_BYTES
+lazy from mesos_actor.features.workers.shell.caches import cache_directory  # only Linux has what it imports
+lazy from mesos_actor.isolation.launcher.process_tree import boot_id
 
 SAMPLES = 64
 """About how many bytes of a buffer are sampled to find a block that may be equal."""
@@ -47,8 +49,6 @@ def own_boot_id() -> str:
     """Return this host's boot id; empty on another system than Linux, where no worker runs."""
     if not hasattr(os, "O_PATH"):
         return ""
-    from mesos_actor.isolation.launcher.process_tree import boot_id
-
     return boot_id()
 
 
@@ -114,8 +114,6 @@ def _digest(data: bytes | memoryview) -> bytes:
     this process."""
     if len(data) >= KEYED_BYTES:
         with contextlib.suppress(ImportError):  # a worker's environment may lack the package
-            from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
-
             cipher = Cipher(algorithms.AES(_KEY), modes.GCM(bytes(12))).encryptor()
             cipher.authenticate_additional_data(data)
             cipher.finalize()
@@ -127,8 +125,6 @@ def _snapshot_in_file(data: bytes | memoryview) -> tuple[BinaryIO, memoryview] |
     """Copy the data into an unnamed file beside this user's store, and map that. None: memory is the better place."""
     if isinstance(data, bytes) or len(data) < HUGE_BYTES:
         return None
-
-    from mesos_actor.features.workers.shell.caches import cache_directory  # only Linux has what it imports
 
     with contextlib.suppress(OSError), contextlib.ExitStack() as on_error:
         directory = cache_directory("values")
@@ -184,7 +180,7 @@ def _write_directly(place: Place, block: Block, snapshot: BinaryIO | None, begin
                 return False
             file.seek(begin_bytes)
             file.write(memoryview(block.data)[begin_bytes:end_bytes])
-    except (OSError, ValueError):  # such as another user's directory; a full disk is reported by the worker's own write
+    except OSError, ValueError:  # such as another user's directory; a full disk is reported by the worker's own write
         return False
     return True
 

@@ -2,8 +2,6 @@
 `mesos-actor logs` reads it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import sys
@@ -39,7 +37,7 @@ class OutputTail:
                 offset = self._offsets[stream] if self._offsets[stream] <= end else 0  # it was truncated
                 start = file.seek(max(offset, end - MAX_READ_BYTES))
                 data = file.read(end - start)
-        except (FileNotFoundError, PermissionError):  # the work has taken it away
+        except FileNotFoundError, PermissionError:  # the work has taken it away
             return b""
         self._offsets[stream] = end
         return b"[%d bytes left out; see mesos-actor logs]\n%b" % (start - offset, data) if start > offset else data

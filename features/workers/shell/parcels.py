@@ -1,7 +1,5 @@
 """Pickles a value into a `Parcel`: whole if it is short, and otherwise in parts that equal values share."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import mmap

@@ -4,8 +4,6 @@ uv syncs nothing. After a cut, its newest files may have their names and no cont
 without complaint. So a build counts only once it is on disk, and a cut during a build costs the cache of uv.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """The settings of the standard library that hold for a whole process. They are read at home, and set in each worker."""
 
-from __future__ import annotations
-
 import locale
 import logging
 import os
@@ -14,6 +12,7 @@ from importlib.util import find_spec
 from operator import methodcaller
 from pathlib import Path
 from typing import Any, NamedTuple
+lazy import fcntl
 
 from mesos_actor.runtime.own_process import time_zone
 
@@ -121,8 +120,6 @@ def _make_handler(described: _Handler) -> logging.Handler:
 def _append_only(handler: logging.Handler) -> None:
     """A handler with the mode "w" would write over what the workers append to its file."""
     if isinstance(handler, logging.FileHandler) and handler.stream and not handler.stream.closed and os.name == "posix":
-        import fcntl
-
         fcntl.fcntl(handler.stream, fcntl.F_SETFL, fcntl.fcntl(handler.stream, fcntl.F_GETFL) | os.O_APPEND)
 
 

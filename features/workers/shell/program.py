@@ -1,7 +1,5 @@
 """Makes a worker's process like the program's own, once, before its first call; see docs/internals/workers.md."""
 
-from __future__ import annotations
-
 import builtins
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Finds the **top** of the running script: its statements above the `if __name__ == "__main__":` that runs now."""
 
-from __future__ import annotations
-
 import ast
 import sys
 import sysconfig
@@ -68,7 +66,7 @@ def _source_of(code: CodeType) -> str:
         source = decode_source(Path(code.co_filename).read_bytes())
         with warnings.catch_warnings(action="ignore"):
             compiled = compile(_parse(source), code.co_filename, "exec", dont_inherit=True)
-    except (OSError, SyntaxError, ValueError):
+    except OSError, SyntaxError, ValueError:
         return ""
     return source if compiled == code else ""
 

@@ -3,8 +3,6 @@
 Pickled one by one, each would get a copy of that object. So they are pickled together, as a **group**.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

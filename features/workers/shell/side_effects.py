@@ -4,8 +4,6 @@ Python's audit hooks announce such acts. Libraries that write from C announce no
 usual names. This protects from accidents, and is no sandbox: the script is the user's own.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tells whether a value would still be pickled as before, at a fraction of the cost of pickling it."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from operator import attrgetter, is_

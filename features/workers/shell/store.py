@@ -9,8 +9,6 @@ A worker uses only its own links, so nothing that another worker deletes can har
 link is deleted. Nothing is synced, which is why each boot has its own directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import math
@@ -59,7 +57,7 @@ class HostStore:
         path = self.path_of(part)
         try:
             os.link(_shared_name(path), path)
-        except (FileNotFoundError, FileExistsError):  # a call's process links what it has kept
+        except FileNotFoundError, FileExistsError:  # a call's process links what it has kept
             return path.exists()
         return True
 

@@ -5,8 +5,7 @@ statement runs by itself, and one that fails or would act is **left out**. The d
 calls.
 """
 
-from __future__ import annotations
-import __future__
+import __future__  # noqa: TID251 - for the flags of users' scripts
 
 import ast
 import contextlib

@@ -1,7 +1,5 @@
 """Unpacks the archive of a program's own modules in a worker of calls or of actors; see module_store.py."""
 
-from __future__ import annotations
-
 import zipfile
 from pathlib import Path
 

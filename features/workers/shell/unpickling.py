@@ -2,8 +2,6 @@
 copied.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import mmap
@@ -15,6 +13,8 @@ from contextvars import ContextVar
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
+lazy import ctypes
+lazy from ctypes import CDLL, c_int, c_long, c_size_t, c_void_p
 
 import msgspec
 
@@ -79,8 +79,6 @@ def map_part(directory: Path, part: Part) -> memoryview:
 
 def map_file(file: int, size_bytes: int) -> memoryview:
     """Map a file of this size. Only the pages that are changed become this process's own. Raises OSError."""
-    import ctypes
-
     # Before Python 3.13, each `mmap.mmap` keeps a descriptor open, and a model may have thousands of buffers.
     if os.fstat(file).st_size != size_bytes:
         raise OSError(f"a value's file does not have the {size_bytes} bytes that were sent")
@@ -102,8 +100,6 @@ def has_ample_space(directory: str | Path, size_bytes: int) -> bool:
 
 @cache
 def _libc() -> Any:
-    from ctypes import CDLL, c_int, c_long, c_size_t, c_void_p
-
     libc = CDLL(None, use_errno=True)
     libc.mmap.argtypes = (c_void_p, c_size_t, c_int, c_int, c_int, c_long)
     libc.mmap.restype = c_void_p

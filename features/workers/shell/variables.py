@@ -5,8 +5,6 @@ changes it. A definition goes by value too, for a process whose top has not made
  Its attributes, defaults and cells are variables of their own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
@@ -259,7 +257,7 @@ def _is_module(datum: Datum) -> bool:
 def _attempt(value: Any, how: Pickling) -> Parcel | Exception:
     try:
         return pickled(as_variable(value), how)
-    except (InvalidInput, OSError, MemoryError):
+    except InvalidInput, OSError, MemoryError:
         raise
     except Exception as error:  # noqa: BLE001 - a user's class may raise anything; the worker's top may have the value
         return error.with_traceback(None)

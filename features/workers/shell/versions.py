@@ -1,13 +1,12 @@
 """Keeps a call from running on another version of a library than the program has."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys
 from collections.abc import Sequence
 from importlib.machinery import PathFinder
 from pathlib import Path
+lazy from importlib.metadata import PathDistribution
 
 _METADATA = re.compile(r"([^-]+)-([^-]+?)(\+[^-]*)?(-py[\d.]+)?\.(dist|egg)-info").fullmatch
 _PINS = re.compile(r"^\s*([\w.-]+)(?:\[[^\]]*\])?\s*(?:==|@|<)", re.MULTILINE).findall
@@ -77,8 +76,6 @@ class VersionCheck:
 
 def _modules_of(metadata: Path) -> set[str]:
     """A package that several distributions share, such as `google`, has no file, and so is named with its child."""
-    from importlib.metadata import PathDistribution
-
     distribution = PathDistribution(metadata)
     files = [path.parts for path in distribution.files or () if path.suffix in (".py", ".so")]
     modules = {parts[0].partition(".")[0] for parts in files} | {".".join(parts[:2]) for parts in files if parts[2:]}

@@ -1,7 +1,5 @@
 """A real scheduler and API server, with their tasks on a real cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import json

@@ -1,11 +1,12 @@
 """The calls that a scheduler makes only after minutes or in a race, made directly. The jobs only sleep."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import (
+    TYPE_CHECKING,  # noqa: TID251 - pytest would resolve a lazy import
+    Any,
+)
 
 import pytest
 from cluster_view import live_tasks, time_limit_ms

@@ -1,7 +1,5 @@
 """`MesosActorCluster` with dask's documented example, while scaling, and with failures."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

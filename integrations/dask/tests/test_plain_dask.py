@@ -1,7 +1,5 @@
 """dask's own scheduler on a `ClusterExecutor`, which needs no adapter."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Engines on a real cluster, through `Cluster` and through `ipcluster`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The backend with joblib's and scikit-learn's documented examples, and with failures."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -1,7 +1,5 @@
 """Kernels on a real cluster, through jupyter_client, `jupyter execute` and Jupyter Server."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket
@@ -25,7 +23,7 @@ from mesos_actor.testing import LocalCluster
 SPECIFICATION = Path(__file__).parents[1] / "cluster"
 WAIT_S = 120
 TASK_ID = "import os; print(os.environ['MESOS_TASK_ID'])"
-Kernel = tuple[KernelManager, BlockingKernelClient]
+type Kernel = tuple[KernelManager, BlockingKernelClient]
 
 
 @pytest.fixture(scope="module", autouse=True)

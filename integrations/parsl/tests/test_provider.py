@@ -1,7 +1,5 @@
 """The provider with the real Parsl: its quickstart, scaling, and the ends of blocks."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

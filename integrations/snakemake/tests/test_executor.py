@@ -1,7 +1,5 @@
 """The plugin with the real Snakemake: its conformance workflows, its scatter-gather example, and failures."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

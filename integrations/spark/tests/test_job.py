@@ -1,7 +1,5 @@
 """The job that a command line becomes. Starts no Java."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

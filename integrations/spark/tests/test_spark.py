@@ -1,7 +1,5 @@
 """Real Spark, in few tests because Java starts slowly. examples/data has the drain and the preemption."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,6 +1,7 @@
 """The value types of a task's command, with the files, secrets and output that belong to it."""
 
 from typing import Literal
+lazy import hashlib
 
 import msgspec
 
@@ -116,10 +117,8 @@ class Template(Value, frozen=True):
     sha256: Id[str] = ""
     """Set by the agent: the digest of the file."""
 
-    def with_digest_of(self, rendered: str) -> "Template":
+    def with_digest_of(self, rendered: str) -> Template:
         """Return the template whose file has the text `rendered`."""
-        import hashlib  # it loads OpenSSL, which most commands do not need
-
         return msgspec.structs.replace(self, sha256=hashlib.sha256(rendered.encode()).hexdigest())
 
 

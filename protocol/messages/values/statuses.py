@@ -152,7 +152,7 @@ class EndCause(Value, frozen=True):
     taken_port: int = 0
 
     @classmethod
-    def of(cls, status: Status) -> "EndCause | None":
+    def of(cls, status: Status) -> EndCause | None:
         """Return the cause in `status`; None if the task is live or has finished."""
         if status.state is TaskState.FINISHED or status.state not in TERMINAL:
             return None

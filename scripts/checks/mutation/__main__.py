@@ -6,8 +6,6 @@ Results are kept in build/mutants while the mutated files stay the same, so a se
 and changed test files on the survivors.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import hashlib

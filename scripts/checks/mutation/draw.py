@@ -1,7 +1,5 @@
 """Draws mutants with the operators of Cosmic Ray."""
 
-from __future__ import annotations
-
 import ast
 import difflib
 import hashlib

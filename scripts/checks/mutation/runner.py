@@ -5,8 +5,6 @@ in a function's body replaces that function's code. The other mutants, and those
 subprocesses, are written to their file, for a new pytest.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import multiprocessing

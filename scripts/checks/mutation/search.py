@@ -5,8 +5,6 @@ fresh seeds, until a run fails or its time is up. A mutant that changes a ledger
 change. Read it: it is harmless, or else the judge has a gap.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import random

@@ -1,7 +1,5 @@
 """docs/reference/cli.md: every command's help, with the options that many commands share told once."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterator
@@ -21,7 +19,7 @@ SHARED = {
     "Task options": "--cpus --retries",
 }
 """Each set is what all commands that have these options have in common, apart from the sets before it."""
-Row = tuple[str, str]
+type Row = tuple[str, str]
 
 
 def commands(command: Any, parent: Any = None, name: str = "mesos-actor") -> Iterator[Any]:

@@ -1,7 +1,5 @@
 """docs/reference/front-ends.md: what the admission does, and the keys that each front end refuses."""
 
-from __future__ import annotations
-
 from mesos_actor.features.jobs.specs import front_ends
 
 from .source import NOTE, table

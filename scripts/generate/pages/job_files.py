@@ -3,8 +3,6 @@
 The examples, choices and ranges are here; tests/structure/test_job_file_reference.py holds them against the parser.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """docs/reference/json.md: the keys of `--json`, from the declarations in protocol/rows/."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from types import ModuleType, NoneType, UnionType

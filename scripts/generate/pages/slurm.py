@@ -1,7 +1,5 @@
 """docs/reference/slurm.md, and the summary in docs/start/from-slurm.md, from the tables of features/slurm."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads what only the source has: the texts below fields and constants."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ local channel, and the direct links, which lose, repeat and reorder frames.
 A call is `(number, microseconds, result size)`. A kept value is a digest of its call and that call's inputs.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import random

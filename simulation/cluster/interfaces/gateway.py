@@ -1,7 +1,5 @@
 """A simulated HTTP gateway: the real actors behind an HTTP server without sockets."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Callable, Mapping, Sequence

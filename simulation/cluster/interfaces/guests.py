@@ -1,7 +1,5 @@
 """Simulated third-party frameworks (guests), which declare no demand, and only accept and decline offers."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 

@@ -4,8 +4,6 @@ Like pymesos, a client resubscribes when its stream closes or a call fails, and 
 therefore depends on the gateway for everything that is lost behind an open stream.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 

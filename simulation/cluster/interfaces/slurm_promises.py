@@ -5,8 +5,6 @@ The rules are written from Slurm's manual, and share no code with features/slurm
 array. Times are true seconds since the start of the run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Literal, NamedTuple

@@ -4,8 +4,6 @@ The options, the plan, the scheduler and the listing are the real ones. A script
 several nodes, the script is taken to run a step on each node from its start to its end.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from functools import partial

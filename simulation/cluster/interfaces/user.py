@@ -1,7 +1,5 @@
 """The protocol of the simulated users that a workload starts for Slurm's commands, cron jobs, calls and Mesos' API."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Protocol
 

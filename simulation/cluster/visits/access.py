@@ -2,8 +2,6 @@
 guest's key and of a secret.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Principal, Role

@@ -2,8 +2,6 @@
 use the pure code of the real commands.
 """
 
-from __future__ import annotations
-
 import json
 import tomllib
 from typing import Any

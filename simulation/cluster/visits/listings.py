@@ -2,8 +2,6 @@
 shown what.
 """
 
-from __future__ import annotations
-
 from mesos_actor.protocol.environment import TASK_ID
 from mesos_actor.protocol.messages.watching import Changes, MeasureTerm, TermMeasured, Watch
 from mesos_actor.simulation.cluster.stage import Stage

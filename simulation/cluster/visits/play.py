@@ -1,7 +1,5 @@
 """Plays the steps of a workload that are visits: simulated command-line sessions whose answers are checked."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import Role
 from mesos_actor.simulation.cluster import workload
 from mesos_actor.simulation.cluster.play_jobs import Jobs

@@ -1,11 +1,9 @@
 """Runs a simulated command-line session (a visit), which is a coroutine, on virtual time."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Coroutine, Generator, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from mesos_actor.protocol.ids import Address, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
@@ -18,8 +16,7 @@ from mesos_actor.simulation.judge.calm import Calm
 from mesos_actor.simulation.world.kernel import ActorFailed
 from mesos_actor.simulation.world.world import InvariantViolation
 
-M = TypeVar("M", bound=Message)
-Visit = Coroutine[Any, Any, None]
+type Visit = Coroutine[Any, Any, None]
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((OperationResult, QueryResult, Refused), Sender.ANYBODY)
 """The messages that a terminal accepts, and from whom."""
@@ -131,7 +128,7 @@ class Terminal(BasePort):
         is_excused = has_loss or not Calm(record.troubles).holds(from_s, to_s)
         expect(is_excused, f"{self.user} has sent {request!r} at {from_s:.0f} s, and got no answer")
 
-    async def get(self, kind: type[M], request: Message, to: Address | None = None) -> M:
+    async def get[M: Message](self, kind: type[M], request: Message, to: Address | None = None) -> M:
         """Like `ask`, for a request that the cluster must not refuse."""
         answer = await self.ask(request, to)
         expect(isinstance(answer, kind), f"{self.user} has sent {request!r}, and got {answer!r}")

@@ -1,7 +1,5 @@
 """A simulated host whose GPUs can be read."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.messages.health import GpuReading, GpusMeasured

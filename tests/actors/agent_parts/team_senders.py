@@ -1,7 +1,5 @@
 """Teams that send to one agent."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.actors.actor import Actor, Context

@@ -1,7 +1,5 @@
 """Arrays in the simulator: they travel as ranges, and behave as the queued tasks that they stand for."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Health checks, readiness checks and general checks in the simulator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

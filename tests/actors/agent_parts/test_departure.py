@@ -1,7 +1,5 @@
 """Ephemeral hosts in a simulated cluster: what they take, and how they leave."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

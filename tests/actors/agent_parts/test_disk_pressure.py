@@ -1,7 +1,5 @@
 """What an agent does while its disk is full: nothing new, old sandboxes go, then who has written most is ended."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor import Resources

@@ -1,7 +1,5 @@
 """An agent's record of ended tasks: bounded, newest last, the same after a restart."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

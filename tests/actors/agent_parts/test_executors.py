@@ -1,7 +1,5 @@
 """Nothing that an executor says in a status can make an agent's counters or records fail."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import example, given

@@ -1,7 +1,5 @@
 """An agent reports a success only when the task's files are on disk."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

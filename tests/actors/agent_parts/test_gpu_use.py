@@ -1,7 +1,5 @@
 """A host says which GPUs it has, and how much each task uses them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What the tasks of a group share: their ports, and the sandbox that holds their volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

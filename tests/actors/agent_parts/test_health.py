@@ -1,7 +1,5 @@
 """A sick host says so and takes no new work, and a GPU that has gone costs nobody a retry."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

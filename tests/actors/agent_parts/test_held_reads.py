@@ -1,7 +1,5 @@
 """An agent holds a read at a file's end until there is news, so nobody polls a task's output."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An idle task is warned and then ended; a task that is used, or cannot be measured, stays."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Grace periods, signals and executor shutdowns, from a framework's call to the task's end."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.messages.scheduler import OperationResult

@@ -1,7 +1,5 @@
 """The agent's own checks of a task, and its words for an end."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

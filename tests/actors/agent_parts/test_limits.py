@@ -1,7 +1,5 @@
 """What an agent does about limits: handed to containers, summed for executors, told truthfully when they end a task."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """The ports that an agent publishes for an executor on its team's network."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable

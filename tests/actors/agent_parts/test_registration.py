@@ -1,7 +1,5 @@
 """How long a new agent waits for the reply to its registration."""
 
-from __future__ import annotations
-
 import random
 
 from mesos_actor.actors.actor import Context, SetTimer

@@ -1,7 +1,5 @@
 """Commands and executors are told their threads and GPUs."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """An orderly stop of a host, in a simulated cluster: tasks get their grace, and nobody is blamed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A host that is much slower than the others is named, and one with a slow disk is the last to get work."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

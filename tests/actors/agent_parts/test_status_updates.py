@@ -1,7 +1,5 @@
 """When an agent persists and sends the updates of its tasks."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.agent_parts.status_updates import SAVE_TIMER
 from mesos_actor.protocol.messages.containers import ContainerStarted
 from mesos_actor.protocol.messages.records import StreamRecord

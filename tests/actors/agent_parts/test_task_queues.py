@@ -1,7 +1,5 @@
 """Queued tasks in the simulator: one after another on one task's resources, and never lost."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """What an agent gives a task at its launch, and what it does when the launch fails or the limits change."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

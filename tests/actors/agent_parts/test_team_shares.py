@@ -1,7 +1,5 @@
 """What one team may use of an agent: queued tasks, starts of exec sessions, downloads and probes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import Mock, patch

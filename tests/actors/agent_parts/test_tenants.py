@@ -1,7 +1,5 @@
 """The tenants under which an agent counts downloads and probes."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

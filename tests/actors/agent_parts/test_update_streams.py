@@ -1,7 +1,5 @@
 """Update streams: kept before told, in order, repeated until acknowledged."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -5,8 +5,6 @@ in order; what was acknowledged and saved is never sent again. FailureDetector: 
 been seen and the stream is closed.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from hypothesis import given

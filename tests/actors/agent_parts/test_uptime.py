@@ -1,7 +1,5 @@
 """A host that cannot work says so, and its work moves. A host that was off comes back with its files."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.testing import Run, SimCluster, cluster, faults

@@ -1,7 +1,5 @@
 """A job that asks for a warning gets one before every stop by the cluster, and no such stop counts as its success."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A framework's driver alone, and the messages that a master sends it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The driver of frameworks, one event at a time: what it sends, when it calls back, what it never does."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """What a framework asks for and cannot be sent: refused by name, before anything is recorded."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any, cast

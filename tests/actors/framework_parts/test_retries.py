@@ -1,7 +1,5 @@
 """The driver asks again for what may have been lost, and answers `unknown` where nobody else does."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

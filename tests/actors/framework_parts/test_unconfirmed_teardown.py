@@ -1,7 +1,5 @@
 """The runs that follow one whose teardown no master confirmed."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import Effect, Persist

@@ -1,7 +1,5 @@
 """What was delivered already, by run and number."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.framework_parts.update_dedup import Deliveries
 
 

@@ -1,7 +1,5 @@
 """Sample ids and executors for the tests of the master's tasks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import ExecutorId

@@ -1,7 +1,5 @@
 """The leading master tells watchers what changes."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts import changes

@@ -1,7 +1,5 @@
 """Attempts inherit their checkpoint folder in a simulated cluster, whatever stops them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

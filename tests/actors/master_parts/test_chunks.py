@@ -1,7 +1,5 @@
 """What is worth more work than one turn has time for is done in chunks, others' messages between, in order."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """`max_agents` and `max_frameworks` hold for requests that arrive together, and never refuse a retry."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """A new leader takes up what the old one left, and an old one lets go of it."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import SetTimer

@@ -1,7 +1,5 @@
 """Frameworks as the master sees them: subscription, takeover, failover deadline, teardown; and who may do what."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """The address that a task has for a service never leads to another job."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

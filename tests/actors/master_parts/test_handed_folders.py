@@ -1,7 +1,5 @@
 """Steps hand their files on in a simulated cluster, whatever happens to the hosts in between."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.agent_parts import checkpoints

@@ -1,7 +1,5 @@
 """Which tasks of one launch the master sends to the agent, and which it refuses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

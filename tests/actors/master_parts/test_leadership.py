@@ -1,7 +1,5 @@
 """Leading, following, and a registry that answers late, never, or no."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

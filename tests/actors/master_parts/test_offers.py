@@ -1,7 +1,5 @@
 """Frameworks that do not use their offers delay others only briefly, and working frameworks are not held back."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts.scheduling.offers.backoff import FREE_RETURNS, OfferBackoff

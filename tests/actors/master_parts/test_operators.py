@@ -1,7 +1,5 @@
 """What operators request."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import OperationId, Role, TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator, MarkAgentGone, SetRoleWeight
 from mesos_actor.protocol.messages.scheduler import Teardown

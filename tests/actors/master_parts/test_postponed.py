@@ -1,7 +1,5 @@
 """The memory of postponed messages is bounded per principal, over all of its frameworks."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts.sessions import Postponed

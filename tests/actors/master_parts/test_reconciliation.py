@@ -1,7 +1,5 @@
 """Chunks of answers, and who waits for the registry."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """What an agent refuses is avoided by the leader, for every scheduler, and costs the job nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

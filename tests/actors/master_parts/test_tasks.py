@@ -1,7 +1,5 @@
 """The life of a task as the master sees it: offers, accept, launch, updates, acknowledgement, kill, reconciliation."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

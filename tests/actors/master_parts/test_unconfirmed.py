@@ -1,7 +1,5 @@
 """What a master brings up because nothing was heard of it."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.membership.agent_failures import (
     MAX_DOUBTS,
     STAGING_DOUBT_US,

@@ -1,7 +1,5 @@
 """A simulated cluster that runs a training with a checkpoint."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import FrameworkId, OperationId

@@ -1,7 +1,5 @@
 """Watchers of the master's change feed."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import OperationId, Term
 from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.watching import Changes, Watch

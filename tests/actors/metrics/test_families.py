@@ -1,7 +1,5 @@
 """The alert rules and the dashboard use only metrics that exist."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A simulated cluster with a database, and the requests that concern its volume."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

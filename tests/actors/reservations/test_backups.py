@@ -1,7 +1,5 @@
 """A backup reaches a volume on a closed host, and a member makes the volume into which she restores."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor import Resources

@@ -1,7 +1,5 @@
 """`volume move` in the simulator. The promise `moves-keep-data` checks the data of every run."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

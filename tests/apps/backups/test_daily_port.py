@@ -1,7 +1,5 @@
 """When the leader starts a backup, and what it reports, with a clock that the test sets."""
 
-from __future__ import annotations
-
 import subprocess
 from unittest.mock import Mock
 

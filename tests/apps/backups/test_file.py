@@ -1,7 +1,5 @@
 """A backup's history comes back whole, or is refused."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The tree of commands, its help, and what happens before a command runs."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`apply` tells a file's kind from its keys, and refuses what does not fit before it asks the cluster."""
 
-from __future__ import annotations
-
 import io
 import tomllib
 from pathlib import Path

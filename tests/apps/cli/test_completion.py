@@ -1,7 +1,5 @@
 """Completion offers names from the cluster, and none that a shell would run."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The times of `--since` and `--until`, and how `events` and `why` sum up many rows."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Signal names, detach keys, and the output of several sessions."""
 
-from __future__ import annotations
-
 import os
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Every command follows the one table of exit statuses."""
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Iterator

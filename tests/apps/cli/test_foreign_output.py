@@ -1,7 +1,5 @@
 """Another principal's output cannot control the terminal."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import tty

@@ -1,7 +1,5 @@
 """What a user of Docker, kubectl or Nomad types first works, or is answered with the right command."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor._version import __version__

@@ -1,7 +1,5 @@
 """Ctrl-C prints no traceback, at whichever import of our programs it arrives."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Reading a job from a file. Every error names the file, the line and the key."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

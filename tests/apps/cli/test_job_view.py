@@ -1,7 +1,5 @@
 """The columns of `mesos-actor jobs`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

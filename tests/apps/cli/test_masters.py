@@ -1,7 +1,5 @@
 """`mesos-actor masters` and `registry`, against replicas that are only their answers."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """Tables for people, JSON for programs."""
 
-from __future__ import annotations
-
 import json
 import time
 

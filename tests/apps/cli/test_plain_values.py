@@ -1,7 +1,5 @@
 """Our conversion of plain values gives what Typer's own gives, for every parameter of every command."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

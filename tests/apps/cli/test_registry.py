@@ -1,7 +1,5 @@
 """`registry show` prints every class of record."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.apps.cli.operators import registry

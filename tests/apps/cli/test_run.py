@@ -1,7 +1,5 @@
 """`mesos-actor run` in a simulated cluster: its rules for attempts, its output, and how it ends."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

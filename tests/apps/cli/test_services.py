@@ -1,7 +1,5 @@
 """What commands for operators print."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """sim and replay on the command line."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

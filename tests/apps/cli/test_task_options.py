@@ -1,7 +1,5 @@
 """What to run without a file: the batch that the options of `run` and `submit` make."""
 
-from __future__ import annotations
-
 import inspect
 import io
 from collections.abc import Sequence

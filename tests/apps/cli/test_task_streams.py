@@ -1,7 +1,5 @@
 """The standard streams of `run`: its input for a task, and the output of one task or several."""
 
-from __future__ import annotations
-
 import os
 import queue
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The rows of `top`."""
 
-from __future__ import annotations
-
 from mesos_actor.apps.cli.views.top_view import Sample, ranked
 from mesos_actor.protocol.rows import JsonObject
 

@@ -1,7 +1,5 @@
 """The command line without a cluster: what it imports, what it says, and how it ends when the words are wrong."""
 
-from __future__ import annotations
-
 import ast
 import json
 import os

@@ -1,7 +1,5 @@
 """what-if on the command line, with a log whose schedule can be worked out by hand."""
 
-from __future__ import annotations
-
 import csv
 import json
 import os

@@ -1,7 +1,5 @@
 """An agent whose records are damaged says what still runs, and begins anew only when it is told to."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`start --check` finds what would stop a start, and changes nothing."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The settings of `start`: where they come from, how they are written, how they are refused."""
 
-from __future__ import annotations
-
 import re
 import socket
 import subprocess

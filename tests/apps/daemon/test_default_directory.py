@@ -1,7 +1,5 @@
 """Each host that mounts a home has one work directory there, and keeps it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest import mock

@@ -1,7 +1,5 @@
 """The work directory of an ephemeral agent."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

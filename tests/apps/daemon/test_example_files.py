@@ -1,7 +1,5 @@
 """The example configuration files are valid, show the real defaults, and mark exactly what a reload applies."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

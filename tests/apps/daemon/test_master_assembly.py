@@ -1,7 +1,5 @@
 """The allocator's runs are counted and timed."""
 
-from __future__ import annotations
-
 import random
 
 from mesos_actor.actors.master_parts.term_metrics import timer_metrics

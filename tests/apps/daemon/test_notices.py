@@ -1,7 +1,5 @@
 """How an ephemeral agent learns of its host's end."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

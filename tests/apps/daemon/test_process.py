@@ -1,7 +1,5 @@
 """A process put together: what it refuses before it starts, and who may touch its keys."""
 
-from __future__ import annotations
-
 import os
 import socket
 import stat

@@ -1,7 +1,5 @@
 """A directory names the oldest release that may use it."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

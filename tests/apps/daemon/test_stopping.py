@@ -1,7 +1,5 @@
 """`stop` goes on to the tasks only when the daemon has let go of the work directory."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from subprocess import PIPE, Popen

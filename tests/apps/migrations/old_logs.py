@@ -1,7 +1,5 @@
 """Builds registries as 0.4 wrote them, in memory, and reads them as a master of today does."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.apps.migrations.registry_rules import OldRegistry

@@ -1,7 +1,5 @@
 """A job of 0.4 that has ended under 0.5 or 0.6 is in the history, and its rerun keeps the defaults of 0.4."""
 
-from __future__ import annotations
-
 import sqlite3
 import zlib
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What 0.4 and 0.5 wrote into a stream about its file becomes a note, in sandboxes and in saved results."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from contextlib import closing

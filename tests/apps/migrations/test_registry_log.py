@@ -1,7 +1,5 @@
 """Each master migrates its registry alone, and all of them must still agree, whatever interrupts one."""
 
-from __future__ import annotations
-
 import io
 import itertools
 import zipfile

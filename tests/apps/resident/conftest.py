@@ -1,7 +1,5 @@
 """A user with a home of their own, whose resident processes end with the test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A resident process is no way out of a restriction, and a front gives nothing to a process that takes its place."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

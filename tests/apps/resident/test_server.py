@@ -1,7 +1,5 @@
 """When a resident process starts and ends, and what it holds meanwhile."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

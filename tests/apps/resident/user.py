@@ -1,7 +1,5 @@
 """Runs commands that need no cluster, with and without a resident process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`--watch` and the progress line on a real pseudo-terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

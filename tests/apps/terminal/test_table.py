@@ -1,7 +1,5 @@
 """Tables fit the terminal and lose nothing that must be shown."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.apps.terminal.cells import amount, duration, size, usage

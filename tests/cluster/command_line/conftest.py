@@ -1,7 +1,5 @@
 """A command runs in its own process or in a resident one, and nobody may tell. So these tests take both paths."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cluster.real_cluster import Cluster

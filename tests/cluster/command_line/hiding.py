@@ -1,7 +1,5 @@
 """Finds out whether this host can hide files from tasks."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -1,7 +1,5 @@
 """Runs a script in bash, in which `run` and `submit` both start a command and fetch its results."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

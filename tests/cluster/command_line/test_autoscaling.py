@@ -1,7 +1,5 @@
 """A member's services follow numbers that a real agent reads."""
 
-from __future__ import annotations
-
 import sys
 
 from mesos_actor.runtime.local_processes import free_ports

@@ -1,7 +1,5 @@
 """The commands that look at a cluster and steer it, each used once for real."""
 
-from __future__ import annotations
-
 import json
 import signal
 import urllib.error

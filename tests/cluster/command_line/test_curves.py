@@ -1,7 +1,5 @@
 """`show` draws what a task has used over its life."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`apply FOLDER` deploys environments that leave each other alone, step by step."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor import Jobs

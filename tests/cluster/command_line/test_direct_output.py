@@ -1,7 +1,5 @@
 """Every way of reading gives a task's own output, also if the task has written that directly to a shared folder."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

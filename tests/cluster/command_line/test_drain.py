@@ -1,7 +1,5 @@
 """Drains and removals of hosts by the command line."""
 
-from __future__ import annotations
-
 import json
 
 from tests.cluster.members import become_member

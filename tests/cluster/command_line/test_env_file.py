@@ -1,7 +1,5 @@
 """The values of an `env_file` reach the tasks of every kind of job, and nobody else."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The table of exit statuses in docs/reference/cli.md, walked through with a real cluster."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

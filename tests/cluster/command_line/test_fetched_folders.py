@@ -1,7 +1,5 @@
 """A fetched folder holds one job's results, and no file is destroyed for that, whichever command fetches."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

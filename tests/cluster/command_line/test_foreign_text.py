@@ -1,7 +1,5 @@
 """No listing passes the control sequences in a job's texts on to a terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

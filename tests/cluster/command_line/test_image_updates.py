@@ -1,7 +1,5 @@
 """A member updates a database from a registry that lacks a tag, a layer, or a volume for the image's data."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from functools import partial

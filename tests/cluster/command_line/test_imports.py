@@ -1,7 +1,5 @@
 """A command's time is that of its imports, so everyday commands load only what they need."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

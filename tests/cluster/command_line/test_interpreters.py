@@ -1,7 +1,5 @@
 """A task or a step starts no interpreter that loads more than the standard library and a few modules of ours."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """`invite`, `join`, `keys` and `context`, with a real master and a real agent."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

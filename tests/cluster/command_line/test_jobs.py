@@ -1,7 +1,5 @@
 """Every command finds a job or a task by each of its names, whether it runs, has ended, or is only in the history."""
 
-from __future__ import annotations
-
 import signal
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What commands print with `--json` is what protocol/rows/ declares, and so what the reference says."""
 
-from __future__ import annotations
-
 from typing import Any, get_args, get_type_hints
 
 import msgspec

@@ -1,7 +1,5 @@
 """A new operator follows docs/operate/lab.md, on separate hosts with accounts and shared homes."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Local files of any size reach their tasks."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A plain `start` on a host with other users, a shared home, and a Python from `module load`."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """A program reads what a job's replaced tasks have printed."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from mesos_actor import Jobs

@@ -1,7 +1,5 @@
 """What the members of a team do on a real cluster: their homes, and a colleague's jobs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 scripts/release/try-install runs the other commands.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """A suggested command that is pasted into the user's shell acts on the job, and the attempt, that was shown."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

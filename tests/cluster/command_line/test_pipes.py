@@ -1,7 +1,5 @@
 """`run` behaves like a pipe towards a slow reader."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A member of a team runs examples/platform with its real programs, as two environments."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

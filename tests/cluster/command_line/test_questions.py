@@ -1,7 +1,5 @@
 """The questions of docs/work/watching.md get their answers from a real cluster, in a narrow and in a wide terminal."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """`reload`, SIGHUP and `start --check` on a real one-host cluster."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

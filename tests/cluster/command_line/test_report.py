@@ -1,7 +1,5 @@
 """The report of a job, its definition, and the commands that read a job across its reruns."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

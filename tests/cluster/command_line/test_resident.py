@@ -1,7 +1,5 @@
 """A command that a resident process serves has its caller's surroundings, signals and fate."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

@@ -1,7 +1,5 @@
 """`mesos-actor run`: a command on the cluster behaves at the terminal as it would here."""
 
-from __future__ import annotations
-
 import resource
 import signal
 import subprocess

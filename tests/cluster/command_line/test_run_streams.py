@@ -1,7 +1,5 @@
 """`mesos-actor run`: what a command reads and writes, and where, is what its user gave it at the terminal."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Streams and results behave as in the user's shell, whichever front end has started the command."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The three commands for a second host work as the README and the tutorial print them: in terminals, without root."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

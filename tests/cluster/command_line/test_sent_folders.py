@@ -1,7 +1,5 @@
 """A task's copy of a sent folder behaves like the folder, and an unchanged folder is not read again."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

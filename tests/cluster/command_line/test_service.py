@@ -1,7 +1,5 @@
 """`service`: instances that are kept running, scaled, replaced and removed."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A member of a team runs examples/shop with its real programs, loses the database's host, and restores the backup."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import ssl

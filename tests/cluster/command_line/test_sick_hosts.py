@@ -1,7 +1,5 @@
 """A host's way from `join` through a failing health check to a new installation, with real processes."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What `scancel` and signals reach, and what they leave alone."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The way to Slurm's commands: their installation, the page's example, and scripts that were given to `submit`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

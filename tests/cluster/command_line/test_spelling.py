@@ -1,7 +1,5 @@
 """What one command prints, the others take, and all of them use the same words for it."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`mesos-actor stop` ends all that `start` has begun, however that has ended, and nothing else."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

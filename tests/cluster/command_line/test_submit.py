@@ -1,7 +1,5 @@
 """`submit` and `wait`: batches that go on without their terminal."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

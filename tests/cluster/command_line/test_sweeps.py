@@ -1,7 +1,5 @@
 """A sweep fails in three ways. Its owner finds out why, reruns it group by group, and fetches all results."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

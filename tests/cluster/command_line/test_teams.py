@@ -1,7 +1,5 @@
 """The commands of docs/operate/teams.md, and what a team's tasks can reach, on one real cluster with TLS."""
 
-from __future__ import annotations
-
 import http.client
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The operator's time limits on every path of the command line and of Slurm's commands."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

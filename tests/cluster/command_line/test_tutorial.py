@@ -1,8 +1,6 @@
 """The tutorial works as it is printed, and so do the README's service and the first program of the guide to
 schedulers. Under root, an invited member of a team types them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Which account and role a guest gets, and what a member of two teams and her jobs' credentials can do."""
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Reservations and volumes on a real cluster, by the commands that a person types and by the documented framework."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal

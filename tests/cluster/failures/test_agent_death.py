@@ -1,7 +1,5 @@
 """kill -9 of an agent, of its launcher, of both: tasks run on, and how they ended is told as it was, or as unknown."""
 
-from __future__ import annotations
-
 import os
 import signal
 from functools import partial

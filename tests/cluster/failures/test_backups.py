@@ -1,7 +1,5 @@
 """Daily backups, and their restore with the history and the right key."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

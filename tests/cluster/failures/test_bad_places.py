@@ -1,7 +1,5 @@
 """Ports that are taken, work directories that are in use, disks that are full: told clearly, and nothing is lost."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Iterator

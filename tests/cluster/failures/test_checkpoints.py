@@ -1,7 +1,5 @@
 """Real agents hand a checkpoint folder from one attempt to the next."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.cluster.real_cluster import Cluster, until

@@ -1,7 +1,5 @@
 """The wall clock of a running cluster is set. Times that people read follow it, and time limits do not."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

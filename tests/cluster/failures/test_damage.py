@@ -1,7 +1,5 @@
 """An agent whose records are damaged does not start with half of them, and begins anew when it is told to."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.cluster.real_cluster import Cluster, gate, is_alive, until

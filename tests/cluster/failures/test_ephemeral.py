@@ -1,7 +1,5 @@
 """`join --ephemeral` with real processes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

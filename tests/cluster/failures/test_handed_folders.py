@@ -1,7 +1,5 @@
 """Real agents hand the files of one step on to the next."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 

@@ -1,7 +1,5 @@
 """What tasks wrote, and how they ended: bounded while they run, and known after everybody was killed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`history` and `trace` on a real cluster."""
 
-from __future__ import annotations
-
 import csv
 
 from tests.cluster.real_cluster import Cluster, until

@@ -1,7 +1,5 @@
 """Jobs of a client key on three real masters, of which the leader vanishes."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A rotation of the cluster's key on real processes, none of which is restarted for it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

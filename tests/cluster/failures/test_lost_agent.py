@@ -1,7 +1,5 @@
 """An agent that does not answer any more: its tasks run elsewhere, and when it comes back it is put right."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

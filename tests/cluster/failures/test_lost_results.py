@@ -1,7 +1,5 @@
 """A full disk costs results only if that helps. Every command then says what is gone, and `--again` makes it anew."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """kill -9 of the master, and its orderly end: the cluster, its agents, frameworks and deadlines are there again."""
 
-from __future__ import annotations
-
 import re
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Three real masters: killed, stopped, wiped, damaged, restarted one by one; nothing is forgotten."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Pools with the command provider, whose instances are real agents on this machine."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

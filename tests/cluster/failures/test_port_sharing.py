@@ -1,7 +1,5 @@
 """A master's port for ZeroMQ and HTTP at once, and what the cluster notices when the process that shares it dies."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import signal

@@ -1,7 +1,5 @@
 """The commands of docs/work/ssh.md, typed on a member's laptop that reaches only the master."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -1,7 +1,5 @@
 """A backup has no saved results. `wait` says so, and `submit --again` makes the files anew."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cluster.real_cluster import Cluster, until

@@ -1,7 +1,5 @@
 """Short runs of the rig that injects faults into real processes (tests/rig)."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Real clusters on hosts that share nothing: behind firewalls and NAT, with IPv6 only, and with changing addresses."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Who has no key, or the wrong one, and who sends what is no message: the cluster stays up and does nothing for it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -1,7 +1,5 @@
 """A member's cluster with a private registry, and one way to start a line of shell through each front end."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -5,8 +5,6 @@ commands' output. An effect that needs cgroups, a bridge or minutes is followed 
 from there on all front ends are one, and the tests of isolation take over.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

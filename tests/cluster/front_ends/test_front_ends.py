@@ -1,8 +1,6 @@
 """Each key goes through each front end of a member's cluster, and has its effect or is refused as the reference
 says."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

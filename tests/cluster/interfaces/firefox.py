@@ -1,7 +1,5 @@
 """Drives a stock Firefox by WebDriver BiDi. Playwright needs its own build, or commands that the ESR lacks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

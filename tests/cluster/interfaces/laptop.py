@@ -1,7 +1,5 @@
 """Runs Python as on a computer without Linux."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Starts other projects' servers as the guides configure them."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Chromium and its tabs, for the tests of the web page."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Users' actors on real processes, and the examples of docs/python/actors.md."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

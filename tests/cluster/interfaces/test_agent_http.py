@@ -4,8 +4,6 @@
 shortened. Statuses, media types and texts must be equal; of JSON, the fields and their types are compared.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

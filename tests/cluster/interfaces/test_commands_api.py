@@ -1,7 +1,5 @@
 """`mesos_actor.Commands` on a real cluster: the examples of docs/python/commands.md, and what is not simulated."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`CommandHandle.exec` on a real cluster: a result is the program's own, and all else raises."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

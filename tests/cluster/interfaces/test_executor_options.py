@@ -1,7 +1,5 @@
 """What the options of `ClusterExecutor` do on real agents."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

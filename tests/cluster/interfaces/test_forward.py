@@ -1,7 +1,5 @@
 """`mesos-actor forward`, to an agent that only a master's relay reaches."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Frameworks, custom executors and `ClusterExecutor` on a cluster of real processes."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

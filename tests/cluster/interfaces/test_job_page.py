@@ -3,8 +3,6 @@
 With the path of axe-core's script in AXE_JS, as scripts/checks/page-review sets it, accessibility is checked too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

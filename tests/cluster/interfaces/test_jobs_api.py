@@ -1,7 +1,5 @@
 """`mesos_actor.Jobs` on a real cluster. The guide's programs are run with the rest of that guide."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import date
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`keep`, and futures as arguments, on real workers."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

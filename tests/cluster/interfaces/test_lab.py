@@ -1,7 +1,5 @@
 """A member sends her repository, gets memory for her cpus, hears of the end, and serves a model."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

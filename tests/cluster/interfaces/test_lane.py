@@ -1,7 +1,5 @@
 """The lane on real processes: killed processes and cut links run no call twice, and lose none silently."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """The client on a user's own computer: on another system than Linux, and when it is killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.cluster.interfaces.laptop import python

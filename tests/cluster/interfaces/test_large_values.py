@@ -1,7 +1,5 @@
 """Calls and actors on one host map the same file of a large value."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The public `LocalCluster`, as users start it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Unmodified clients of Apache Mesos, from PyPI, on a real cluster through its gateway."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

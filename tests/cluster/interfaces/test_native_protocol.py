@@ -1,7 +1,5 @@
 """Mesos' native protocol on a real cluster without trust rules: SASL, executor drivers, and the ends of executors."""
 
-from __future__ import annotations
-
 import contextlib
 import hmac
 import json

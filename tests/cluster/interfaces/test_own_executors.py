@@ -1,7 +1,5 @@
 """`PythonExecutor` and the MapReduce of docs/python/schedulers.md on real processes, for a team's member."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

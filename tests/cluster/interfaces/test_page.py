@@ -1,7 +1,5 @@
 """The web page in a real browser: from a gateway with a password, and from `mesos-actor page` with its token."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

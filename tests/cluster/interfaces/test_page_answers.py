@@ -1,7 +1,5 @@
 """The web page in a real browser gives the answers of the commands. All tests look at one cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The web page's sessions, dialogs, search, output, files and layout, in one browser and on one cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

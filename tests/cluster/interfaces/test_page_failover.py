@@ -1,7 +1,5 @@
 """The web page outlasts its leader: straight from three masters with TLS, behind the guide's nginx, and in Firefox."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The README's scheduler and training run on a real cluster, and the README's test finds that scheduler's mistake."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """A master's port leads to agents that nobody can connect to, and to the other masters; and to nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Getting in and being shut out, with the real programs: a browser behind nginx with TLS, and sshd with sudo."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """OpenSSH's programs enter a member's job, on an agent that only a master's relay reaches."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,7 +1,5 @@
 """submitit, unmodified, runs its examples through Slurm's commands. examples/slurm has other tools."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The example of docs/python/simulator.md: one suite, simulated, on its own processes, and on a running cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.cluster.real_cluster import ROOT, Cluster

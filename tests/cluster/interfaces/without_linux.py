@@ -3,8 +3,6 @@
 The names to delete come from typeshed, which mypy ships: all that its stubs declare for Linux and not for macOS.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import importlib.util

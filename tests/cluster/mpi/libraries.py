@@ -6,8 +6,6 @@
 Needs root and Debian's gcc, openmpi-bin and libopenmpi-dev. The other libraries are installed from PyPI.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """A member's steps and gangs form MPI worlds. The ranks are a shell script; libraries.py tries real ones."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

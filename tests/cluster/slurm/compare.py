@@ -1,7 +1,5 @@
 """Runs the scripts of cases.txt on Debian's Slurm and on mesos-actor, and fails on an undeclared difference."""
 
-from __future__ import annotations
-
 import argparse
 import difflib
 import signal

@@ -4,8 +4,6 @@ An option is written `--name`, with `=` if it needs a value, and its letter as `
 `scripts/checks/compare-slurm --names --record` has found them.
 """
 
-from __future__ import annotations
-
 import gzip
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The table in cases.txt: reading and writing it, running a case, and a cluster of ours to run it on."""
 
-from __future__ import annotations
-
 import getpass
 import re
 import subprocess

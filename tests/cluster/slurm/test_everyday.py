@@ -1,7 +1,5 @@
 """What the guides of computing centres teach, as a member of a team on two nodes."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A member's steps on two nodes, while agents, the master and `srun` itself come and go."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """A member's plain job has no Python beside its script, and lacks nothing for that, in a new or a reused container."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """A member's job with generic resources, and every field of the listings about it."""
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

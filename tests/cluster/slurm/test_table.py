@@ -1,7 +1,5 @@
 """Slurm's commands print here what cases.txt has recorded from the real Slurm, but for the declared differences."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

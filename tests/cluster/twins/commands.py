@@ -1,8 +1,6 @@
 """What users type, aimed at the places where a task differs from their shell. `on` means nothing at home, and `run` or
 `submit` with `--workdir .` on the cluster."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

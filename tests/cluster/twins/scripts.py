@@ -3,8 +3,6 @@
 A script with a guard is written as its top, and the body of that guard.
 """
 
-from __future__ import annotations
-
 import textwrap
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """A command gives the same output, status and declared results as in the user's shell, or fails and names the cause."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A script prints the same on the cluster as with ProcessPoolExecutor, or fails with a message that names the cause."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Commands on a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.features.commands.reads import OutputCursor

@@ -1,7 +1,5 @@
 """Standard input for simulated commands."""
 
-from __future__ import annotations
-
 from mesos_actor.features.commands.input import InputRead
 from mesos_actor.features.commands.instances import InstanceScheduler
 from mesos_actor.features.commands.runs import Attempt, Chunk

@@ -1,7 +1,5 @@
 """Programs on a laptop that loses its network or sleeps, at any moment of their work."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.built_in_framework import BuiltInFramework

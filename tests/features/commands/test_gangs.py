@@ -1,7 +1,5 @@
 """Gangs of `Commands`, and `detach`, in the simulator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

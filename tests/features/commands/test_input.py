@@ -1,8 +1,6 @@
 """Input of `run`: whole, once and in order, whatever messages and agents do; and honest where it cannot be
 repeated."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Only the sides that listen are warned of a NAT."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

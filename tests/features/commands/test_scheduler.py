@@ -1,7 +1,5 @@
 """The scheduler of `Commands` in the simulator: each failure in docs/reference/python.md, and planted bugs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A master's gateway beside the master of `master_world.py`, between a pretended HTTP server and that master."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, NamedTuple

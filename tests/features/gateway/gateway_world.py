@@ -1,7 +1,5 @@
 """A gateway's mirror beside the master of `master_world.py`."""
 
-from __future__ import annotations
-
 from mesos_actor.features.gateway.mirroring.mirror import Event, Mirror
 from mesos_actor.protocol.messages.watching import Changes
 from tests.actors.master_world import World

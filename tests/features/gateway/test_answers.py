@@ -1,7 +1,5 @@
 """A bug or an unusual row in a read ends at most that request."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Headers are read by their grammar, and not by their first word."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.gateway.headers import accepts_gzip, choose_media_type, read_headers

@@ -1,7 +1,5 @@
 """A simulated cluster with a past, and the real commands as its clients."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """A history that cannot be written says so to all its readers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

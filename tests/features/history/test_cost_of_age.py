@@ -1,7 +1,5 @@
 """A reading command costs the same however many jobs have ended: in bytes, the leader's calls and SQLite's steps."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import asdict
 

@@ -1,7 +1,5 @@
 """An ended job is the same to its user in the registry and in the history, and no failure loses it on the way."""
 
-from __future__ import annotations
-
 import base64
 import json
 import weakref

@@ -1,7 +1,5 @@
 """A simulated cluster with a cron job."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import FrameworkId

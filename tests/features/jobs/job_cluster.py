@@ -1,7 +1,5 @@
 """A client that submits jobs to a simulated cluster and instructs them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What an operator does to restore a simulated cluster with one master."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.clients import ReleaseRestored
 from mesos_actor.raft.backup import Backup

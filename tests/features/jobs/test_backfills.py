@@ -1,7 +1,5 @@
 """The times of a cron job that wait or are made up for: late runs, queues, backfills, and what `status` advises."""
 
-from __future__ import annotations
-
 import json
 from datetime import date, datetime
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Cron jobs in a simulated cluster, their specs, and their schedules around changes of the clocks."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

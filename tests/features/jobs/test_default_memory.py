@@ -1,7 +1,5 @@
 """Work that names no memory gets its cpus' share of a host."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Marathon's definitions become valid services, and nothing in them is dropped without a word."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from contextlib import suppress

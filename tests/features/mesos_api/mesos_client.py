@@ -1,7 +1,5 @@
 """A scripted client of the scheduler API, on a simulated cluster with a gateway."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Teams and a service for the tests of the web page."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.testing import SimCluster

@@ -1,7 +1,5 @@
 """The page's actions are requests of the person who reads it, through a gateway and through `mesos-actor page`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, get_args, get_type_hints
 

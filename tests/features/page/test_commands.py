@@ -1,7 +1,5 @@
 """Each view of the page says what its command says with `--json`, to an operator and to a member."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import urlencode

@@ -1,7 +1,5 @@
 """The page has every job and task of the history, for those who may see them."""
 
-from __future__ import annotations
-
 import base64
 import json
 from random import Random

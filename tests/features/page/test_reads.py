@@ -1,7 +1,5 @@
 """A page reads definitions, files and measured use with its reader's rights, not with its server's."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

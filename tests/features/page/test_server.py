@@ -1,7 +1,5 @@
 """The page shows what the leader knows, through failures, and only what its reader may see."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

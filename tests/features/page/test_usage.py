@@ -1,7 +1,5 @@
 """The chart of use over time."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.page import server

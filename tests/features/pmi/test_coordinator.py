@@ -1,7 +1,5 @@
 """The rules of an MPI world hold in whatever order the nodes' messages arrive."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """PMI-1's lines and its key-value space."""
 
-from __future__ import annotations
-
 from mesos_actor.features.pmi.pmi1 import KeyValueSpace, parse_request, process_mapping
 from mesos_actor.features.pmi.world import World
 

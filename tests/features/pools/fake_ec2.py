@@ -7,8 +7,6 @@
 - A repeated client token starts no second instance ("Ensuring idempotency in Amazon EC2 API requests").
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.parse import parse_qsl

@@ -1,7 +1,5 @@
 """A simulated cluster with a pool, and work for it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.features.pools.spec import read_pool

@@ -1,7 +1,5 @@
 """Makes a pool's provider as the master's port does."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Which work starts hosts, and when they leave, in a simulated cluster."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The EC2 provider, through boto3, against a server with EC2's rates, delays and pages."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Money is safe with a provider that is slow, fails and lists late, and with leaders that die."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from itertools import pairwise

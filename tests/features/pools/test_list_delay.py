@@ -1,7 +1,5 @@
 """A list that lags by minutes neither leaves an instance running nor has one paid for twice."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A provider's "not now" delays hosts, and neither fails them nor costs an instance."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.pools.lifecycle import Lifecycle

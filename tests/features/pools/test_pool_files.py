@@ -1,7 +1,5 @@
 """A mistake in a pool's file is refused, with its key."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ Slurm's commands fail here as the real ones do: with status 1 for every cause, a
 reported (facebookincubator/submitit#1659, mlr-org/batchtools#199). The states are those of squeue(1).
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

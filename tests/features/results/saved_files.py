@@ -1,7 +1,5 @@
 """Leaves results in a simulated cluster, and reads the saved ones from its leader."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import FrameworkId, OperationId

@@ -1,7 +1,5 @@
 """Saves pieces in a store that has space for four."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.features.results.shell.store import ResultStore

@@ -1,7 +1,5 @@
 """Masters copy the saved results that they lack, and bring back nothing that was deleted or has expired."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

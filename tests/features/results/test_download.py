@@ -1,7 +1,5 @@
 """An agent downloads a workdir from masters that go away."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import itertools

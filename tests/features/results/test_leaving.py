@@ -1,7 +1,5 @@
 """Hosts leave a simulated cluster: their results stay, and nothing else does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the copy of a folder holds, whether the folder is sent as a workdir or among `uris`."""
 
-from __future__ import annotations
-
 import io
 import os
 import socket

@@ -1,7 +1,5 @@
 """The bounds of a master's saved results."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

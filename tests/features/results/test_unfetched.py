@@ -1,7 +1,5 @@
 """Declared files stay until they are fetched or deleted, and `status` names the old and the lost ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Workdirs in a simulated cluster: they last as long as a job needs them, and only their team gets them."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Hosts and plans for the tests of Slurm's jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.features.slurm.allocation import Allocation, Node

@@ -1,7 +1,5 @@
 """A simulated cluster for Slurm's jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A running job's variables and files."""
 
-from __future__ import annotations
-
 from tests.features.slurm.jobs import allocation
 
 

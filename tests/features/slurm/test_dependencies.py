@@ -1,7 +1,5 @@
 """Dependencies on starts and on tasks of arrays."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

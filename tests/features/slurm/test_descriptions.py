@@ -1,7 +1,5 @@
 """The name and the comments of `scontrol update` last as long as their job, whatever fails."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Which heterogeneous jobs are a gang, and which are refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.slurm.heterogeneous import inherit_options, join_plans, split_script

@@ -1,7 +1,5 @@
 """Every name of Slurm's is in a class, and is treated as its class says."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

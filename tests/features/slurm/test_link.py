@@ -1,7 +1,5 @@
 """Both ends of a link, over simulated connections that are cut at random bytes."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The mails of jobs in a simulated cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """How Slurm's commands fail."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Dates and times as the manuals of `sacct` and `sbatch` have them."""
 
-from __future__ import annotations
-
 from datetime import date
 
 import pytest

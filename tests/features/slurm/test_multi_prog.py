@@ -1,7 +1,5 @@
 """The file of `srun --multi-prog`."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.slurm.multi_prog import parse_programs

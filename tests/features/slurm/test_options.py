@@ -1,7 +1,5 @@
 """Options, directives and units, as measured on Slurm 22.05."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.slurm.known_options.jobs import SBATCH

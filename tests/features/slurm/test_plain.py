@@ -1,7 +1,5 @@
 """Which tasks get a shortcut, and what its stop hook writes. The agent plans it from variables that a user has set."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

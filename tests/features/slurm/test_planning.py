@@ -1,7 +1,5 @@
 """From options and hosts to a job's shape and constraints."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.constraints import parse_constraint

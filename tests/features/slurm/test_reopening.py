@@ -1,7 +1,5 @@
 """A job that has ended goes on under its id, for its owner alone, and its variables wait for that."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

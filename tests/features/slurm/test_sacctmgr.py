@@ -1,7 +1,5 @@
 """Scripts ask `sacctmgr` whether they may use an account."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Slurm's jobs in a simulated cluster, as the leader's query lists them."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

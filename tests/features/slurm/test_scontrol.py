@@ -1,7 +1,5 @@
 """What tests/cluster/slurm cannot arrange with real processes."""
 
-from __future__ import annotations
-
 import signal
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The log of steps is a user's file."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.slurm.step_log import StepRecord, TaskExit, parse_log

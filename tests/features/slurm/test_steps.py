@@ -1,7 +1,5 @@
 """Where the tasks of a step run."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.slurm.known_options.jobs import SRUN

@@ -1,7 +1,5 @@
 """The estimate for `--test-only`."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

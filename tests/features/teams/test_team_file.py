@@ -1,7 +1,5 @@
 """The file of teams is read and written without loss, and its errors have their lines."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

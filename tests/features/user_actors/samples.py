@@ -1,7 +1,5 @@
 """Actors for the tests."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """What a caller and an actor's author see without faults, both in one process and in the simulator."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

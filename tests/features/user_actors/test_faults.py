@@ -1,7 +1,5 @@
 """The promises to callers under faults, and planted bugs that show that the checks of these promises work."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from functools import partial

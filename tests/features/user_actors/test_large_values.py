@@ -1,7 +1,5 @@
 """Actors take large values and handles as calls do, also through faults."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

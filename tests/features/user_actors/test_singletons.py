@@ -1,7 +1,5 @@
 """A `spawn` of a name that is taken returns that actor only if it has the same code and arguments."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

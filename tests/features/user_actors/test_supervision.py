@@ -1,7 +1,5 @@
 """Restarts, lifetimes, placement and limits of actors, on a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Actors under an enforced access table, on a simulated cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.errors import InvalidInput, NotFound

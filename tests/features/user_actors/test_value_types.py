@@ -1,7 +1,5 @@
 """Actors keep and pass the standard library's value types, or refuse them at once."""
 
-from __future__ import annotations
-
 import enum
 import io
 import re

@@ -1,7 +1,5 @@
 """A cgroup tree of plain files."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Reading, writing and watching a cgroup's files, on plain directories with the same files. What only a kernel can show
 is in tests/cgroup."""
 
-from __future__ import annotations
-
 import os
 import select
 import shutil

@@ -1,7 +1,5 @@
 """Processors for one container alone: found in a pretended sysfs, chosen near each other, given to one at a time."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterable, Sequence

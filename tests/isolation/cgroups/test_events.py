@@ -1,7 +1,5 @@
 """The kernel's words about whom it killed, as Linux 6.1 and 6.18 have them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What is found on a host, and what is said when it cannot be used: hosts made of plain directories."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What a launch asks for, as the kernel is asked for it; and what is refused before a cgroup is made."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """What is asked for becomes exactly these file contents, and nothing that the kernel would refuse or round away."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

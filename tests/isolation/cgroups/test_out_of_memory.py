@@ -1,7 +1,5 @@
 """Who is killed for memory, and whose death fails the task."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

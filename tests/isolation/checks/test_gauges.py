@@ -1,7 +1,5 @@
 """Finding a number in what a task answers."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.isolation.checks.gauges import MAX_ANSWER_BYTES, MAX_VALUES, read_number

@@ -1,7 +1,5 @@
 """Probes of real sockets, namespaces and commands."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The ids of teams' images: stable, disjoint, and never the host's."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 

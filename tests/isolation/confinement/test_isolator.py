@@ -1,7 +1,5 @@
 """The /etc/hosts, /etc/resolv.conf and variables that a container with an image gets."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The layers and the host's later mounts in real containers, both new and reused."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """A plan becomes the launcher's fields, or is refused with the field, the value and the fix."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

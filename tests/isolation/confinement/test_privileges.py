@@ -1,7 +1,5 @@
 """The last steps of the launcher's child, in a process of their own."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

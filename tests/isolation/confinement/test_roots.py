@@ -1,7 +1,5 @@
 """Containers with roots, volumes and namespaces of their own, as an agent without cgroups makes them."""
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from collections.abc import Iterator

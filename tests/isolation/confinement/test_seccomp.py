@@ -1,7 +1,5 @@
 """The default system call filter, judged by an interpreter of classic BPF, its numbers by libseccomp."""
 
-from __future__ import annotations
-
 import ctypes
 import ctypes.util
 import struct

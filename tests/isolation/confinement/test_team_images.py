@@ -1,7 +1,5 @@
 """A team's images in real containers. The team's Unix user is `nobody`."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

@@ -1,7 +1,5 @@
 """The processes beside a container. This process is their launcher."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

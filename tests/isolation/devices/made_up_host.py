@@ -1,7 +1,5 @@
 """A host's /sys, /proc and /dev in a directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from mesos_actor.isolation.devices.discovery import AMD

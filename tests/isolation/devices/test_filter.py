@@ -1,7 +1,5 @@
 """The device program decides as its rules say: run here by an interpreter of the few instructions that it uses."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

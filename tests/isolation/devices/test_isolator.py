@@ -1,7 +1,5 @@
 """The isolators of confinement and devices, with a kernel that only remembers what was attached."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """After a boot, NVIDIA's nodes exist only once `nvidia-modprobe` has run (NVIDIA/enroot#106)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """GPUs are read from a made-up sysfs, and through NVIDIA's bindings from a made-up driver."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The operator chooses the cards, and one that has gone is neither given out nor replaced by one that was left out."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

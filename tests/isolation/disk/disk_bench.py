@@ -1,7 +1,5 @@
 """Real tasks under the disk isolator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.isolation.disk.isolator import DiskIsolator

@@ -1,14 +1,9 @@
 """A schedule of disk measurements that the test drives."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
-from typing import TypeVar
 
 from mesos_actor.protocol.ports import TimerHandle
-
-T = TypeVar("T")
 
 
 class Timer:
@@ -39,7 +34,7 @@ class PretendedSchedule:
         heapq.heappush(self._heap, (self.time_s + delay_s, self._number, timer, fn))
         return timer
 
-    def on_thread(self, work: Callable[[], T], then: Callable[[T], None], queue: str = "") -> None:
+    def on_thread[T](self, work: Callable[[], T], then: Callable[[T], None], queue: str = "") -> None:
         self.started_s.append(self.time_s)
         found = work()
 

@@ -1,7 +1,5 @@
 """The disk of a sandbox, found in a pretended sysfs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

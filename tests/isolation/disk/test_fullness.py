@@ -1,7 +1,5 @@
 """When a disk is full, and when it has space again."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.isolation.disk.fullness import Lacking, Space, lacking, next_look_s

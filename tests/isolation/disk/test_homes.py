@@ -1,7 +1,5 @@
 """Who gets a home, and what happens when it is too large."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """When no disk image is made, and what an agent then reports. tests/cgroup/test_disk_limits.py mounts one."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Disk limits of sandboxes: looked at or counted, over a restart, when lowered; time and the thread are pretended."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

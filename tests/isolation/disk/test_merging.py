@@ -1,7 +1,5 @@
 """The parts of a checkpoint become one folder, which is read as a part of the sandbox."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

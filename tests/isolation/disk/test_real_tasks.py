@@ -1,7 +1,5 @@
 """A real task that fills its sandbox is found by the scan."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A drain saves what a task has made, and neither its inputs nor the agent's own files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What a sandbox takes of the disk, and what follows from it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The `disk` port: when it looks, what it tells, what becomes of the reserve, and how sandboxes are measured."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

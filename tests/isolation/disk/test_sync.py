@@ -1,7 +1,5 @@
 """The `sync` port on a real file system that loses its power: a copy of its image has only what was written to disk."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """The directories of persistent volumes on a real file system."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """An engine in memory: what a DockerContainerizer asks of it, and what its containers do when they are told."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """The Docker containerizer over a pretended engine: the conformance suite of all, and what is its own."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator

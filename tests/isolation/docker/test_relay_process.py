@@ -1,7 +1,5 @@
 """How long a relay listens to the engine after a container's death."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a launch is for Docker Engine, and what an end is for us."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Lets each test of exec sessions end only when its sockets are closed."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The port `exec` beside a real containerizer."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from typing import Any

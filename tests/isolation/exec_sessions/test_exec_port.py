@@ -1,7 +1,5 @@
 """Sessions, attachments and signals for containers of a real launcher, with and without namespaces."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

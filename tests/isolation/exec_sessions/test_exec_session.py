@@ -1,7 +1,5 @@
 """Exec sessions with real processes: streams, confinement, and what is left afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

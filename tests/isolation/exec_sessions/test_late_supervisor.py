@@ -1,7 +1,5 @@
 """A supervisor that misses the end of its session."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

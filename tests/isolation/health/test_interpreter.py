@@ -1,7 +1,5 @@
 """The agent notices that its helper processes no longer start."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

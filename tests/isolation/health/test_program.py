@@ -1,7 +1,5 @@
 """The operator's health check as a real process, and the port that repeats it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Stand-ins for NFS: a server that is down, and one with root squash. Both need root and FUSE."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

@@ -1,7 +1,5 @@
 """A real containerizer whose starts may be slow."""
 
-from __future__ import annotations
-
 import pwd
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A home that is not mounted is told from a user who has none."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

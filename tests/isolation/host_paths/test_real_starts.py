@@ -1,7 +1,5 @@
 """Real starts on file servers that hang, come late, or refuse root. The team's Unix user is `nobody`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tarfile

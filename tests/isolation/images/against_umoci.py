@@ -4,8 +4,6 @@ Left out: device nodes, which we do not make, and the times of directories, whic
 names.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat

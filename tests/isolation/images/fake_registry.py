@@ -4,8 +4,6 @@ Like the reference registry, it hides a manifest whose type the client does not 
 A token can expire in the middle of a pull: by the "Token Authentication Specification", it need last only 60 s.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """Images made by the tests: tiny layers, layouts and archives."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

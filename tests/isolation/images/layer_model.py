@@ -1,7 +1,5 @@
 """A model of image layers, with examples."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A server may offer several logins in one header, in any order."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.isolation.images.challenges import parse_challenges

@@ -1,7 +1,5 @@
 """A pull gets the login of its own secret, or else the agent's; never one that is for another registry."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

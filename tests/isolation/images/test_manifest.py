@@ -1,7 +1,5 @@
 """The image of an index that a host gets: the best that its processor runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.isolation.images.errors import ImageError

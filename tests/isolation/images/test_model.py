@@ -1,7 +1,5 @@
 """Layers unpacked and laid over each other are what a simple model of a union file system says."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Collection, Iterator

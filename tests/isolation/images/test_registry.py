@@ -1,7 +1,5 @@
 """Pulling from a registry: a small one of the tests' own, that can be wrong in many ways."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Images on disk: layouts and tarballs, whole and damaged."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import json

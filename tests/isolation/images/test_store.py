@@ -1,7 +1,5 @@
 """The store: each layer once, nothing half, nothing removed that is in use."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

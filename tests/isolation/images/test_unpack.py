@@ -1,7 +1,5 @@
 """Layers unpacked: what is kept, and what is refused with nothing outside touched."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

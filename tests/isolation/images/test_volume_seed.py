@@ -1,7 +1,5 @@
 """A new volume gets its image's files once, whenever the agent dies."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable

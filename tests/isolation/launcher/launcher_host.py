@@ -1,7 +1,5 @@
 """A real launcher in a test's directory."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

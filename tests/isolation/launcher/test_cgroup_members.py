@@ -1,7 +1,5 @@
 """The launcher's kill of a cgroup, on ordinary files. tests/cgroup has the kernel's side."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

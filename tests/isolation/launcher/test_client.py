@@ -1,7 +1,5 @@
 """What the agent says again to a launcher that it has found again."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

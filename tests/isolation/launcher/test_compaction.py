@@ -1,7 +1,5 @@
 """The exit log's compaction: the loop works on at each of its steps, and a crash or an error there loses nothing."""
 
-from __future__ import annotations
-
 import errno
 import os
 import queue

@@ -1,7 +1,5 @@
 """The launcher's end of a standard input: never waits, keeps nothing, and counts what went in."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 A new field needs a line in `samples`, and `OBSERVER` must print what the field changes.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import resource

@@ -1,7 +1,5 @@
 """The launcher's memory survives torn writes and full disks, and never invents a record."""
 
-from __future__ import annotations
-
 import _thread
 import errno
 import os

@@ -1,7 +1,5 @@
 """The launcher itself: who may talk to it, what it does with rubbish, when it ends, what it costs."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

@@ -1,7 +1,5 @@
 """A command's output goes to a file only in a directory with the marker, and never through a link below it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A task with an attached reader waits at its file's capacity, and all that it has written is there at its exit."""
 
-from __future__ import annotations
-
 import fcntl
 import math
 import os

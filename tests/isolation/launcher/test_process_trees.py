@@ -1,7 +1,5 @@
 """Whole families of processes are ended and no exit is lost, whatever dies: tasks, launcher, agent."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal
@@ -9,7 +7,7 @@ import socket
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -43,8 +41,7 @@ from tests.isolation.benches import orphans_end_is_told, wait_for_end
 from tests.isolation.container_ids import own_id
 from tests.isolation.last_thread import WITHOUT_MAIN_THREAD
 
-if TYPE_CHECKING:
-    RealBench = Any
+type RealBench = Any
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

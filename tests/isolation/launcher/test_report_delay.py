@@ -1,7 +1,5 @@
 """When the launcher reports starts and exits."""
 
-from __future__ import annotations
-
 from mesos_actor.isolation.launcher.container import Container
 from mesos_actor.isolation.launcher.launcher import BATCH_DELAY_S, QUEUE_DELAY_S, START_DELAY_S, ReportDelay
 

@@ -1,7 +1,5 @@
 """A program starts as execvp would start it, or the reason it does not is told; never an exit status of 127."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import resource

@@ -1,7 +1,5 @@
 """The network isolator on a pretended network."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

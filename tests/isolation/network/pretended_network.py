@@ -1,7 +1,5 @@
 """What stands for `ip`, `nft` and the kernel: it keeps what there is as files, and refuses what they would."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real rules, in network namespaces of their own: which of them keep the bridge's packets from being forwarded."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Sequence

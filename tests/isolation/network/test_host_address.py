@@ -1,7 +1,5 @@
 """At which addresses of its host a container's port answers."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The isolator of network `bridge`, with pretended programs: what it makes, takes back, recovers and refuses."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path

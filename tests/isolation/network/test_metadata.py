@@ -1,8 +1,6 @@
 """What keeps a team from a cloud's metadata service. Our own imitation of it stands in a network namespace that has no
 way out."""
 
-from __future__ import annotations
-
 import io
 import os
 import socket

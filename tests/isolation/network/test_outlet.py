@@ -1,7 +1,5 @@
 """Downloads and pulls of a team that has a network of its own."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

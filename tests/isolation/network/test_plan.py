@@ -1,7 +1,5 @@
 """Names, addresses and rules of an agent's bridge."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

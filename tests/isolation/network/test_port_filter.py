@@ -1,7 +1,5 @@
 """The port filter in the real kernel. It needs no controller, so any cgroup v2 hierarchy will do."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

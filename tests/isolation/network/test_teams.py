@@ -1,7 +1,5 @@
 """The networks of several teams, with pretended programs. tests/cgroup/test_network.py sends real packets."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

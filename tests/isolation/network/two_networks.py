@@ -3,8 +3,6 @@
 Prints, as JSON, where each port answers before and after the host's address has changed, and the containers' MTUs.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Readers' watches notice a replaced file, and leave the kernel's watches to the containers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import closing

@@ -1,8 +1,6 @@
 """A stream of output that is moved from file to file while it is written and read: nothing that is kept is lost or told
 twice, whenever the mover dies."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

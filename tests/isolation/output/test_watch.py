@@ -1,7 +1,5 @@
 """Who writes much is looked at often, who writes little seldom, and all of it stays within its bound."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

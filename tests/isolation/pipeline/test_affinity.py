@@ -1,7 +1,5 @@
 """Bound commands get processors of their own while there are any."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An archive is unpacked whole, or refused; nothing of it lands anywhere else."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

@@ -1,12 +1,10 @@
 """Limits of a command's processes: what the launcher is handed, and what an agent without privileges refuses."""
 
-from __future__ import annotations
-
 import os
 import resource
 from contextlib import nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -35,8 +33,7 @@ from tests.isolation.benches import launch
 from tests.isolation.container_ids import own_id
 from tests.saved_text import SAVED_FORMS
 
-if TYPE_CHECKING:
-    RealBench = Any
+type RealBench = Any
 
 A = own_id("a")
 

@@ -1,7 +1,5 @@
 """What isolators made is taken back, one container after the other, whatever goes wrong with one of them."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import Any

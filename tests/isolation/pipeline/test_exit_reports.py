@@ -1,7 +1,5 @@
 """How an agent hears of the ends of its containers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Files reach the sandbox whole, and nothing else is ever written."""
 
-from __future__ import annotations
-
 import ctypes
 import gzip
 import hashlib

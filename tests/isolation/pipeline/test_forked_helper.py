@@ -1,7 +1,5 @@
 """Helpers that are forks of a zygote."""
 
-from __future__ import annotations
-
 import io
 import os
 import signal

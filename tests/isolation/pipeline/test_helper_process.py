@@ -1,7 +1,5 @@
 """The process that works on somebody else's bytes ends with whoever started it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

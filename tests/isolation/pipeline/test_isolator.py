@@ -1,10 +1,9 @@
 """Several isolators as one: their order, what they contribute, what is undone, what goes wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Collection
 
 import pytest
 
@@ -36,9 +35,6 @@ from mesos_actor.protocol.messages.values import Command, Statistics, TaskLimits
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench, launch
 from tests.isolation.container_ids import own_id
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
 
 A, B = own_id("a"), own_id("b")
 SLEEP = Command(("sleep", "100"))

@@ -1,7 +1,5 @@
 """Which launches may still start."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.isolation.pipeline.leases import Leases

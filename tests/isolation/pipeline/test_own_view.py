@@ -1,7 +1,5 @@
 """The copy of /etc/passwd that names a provided home."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from mesos_actor.isolation.host_paths.accounts import Owner

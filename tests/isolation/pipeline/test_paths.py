@@ -1,7 +1,5 @@
 """The directory of all sandboxes."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import stat

@@ -1,7 +1,5 @@
 """Memory figures without cgroups. tests/cgroup/test_containers.py runs the same programs with cgroups."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,14 +1,12 @@
 """The process containerizer beyond what every containerizer promises: files, limits of names, keys, bad commands."""
 
-from __future__ import annotations
-
 import os
 import stat
 import tarfile
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -30,8 +28,7 @@ from mesos_actor.protocol.messages.values import Command, Uri
 from tests.isolation.container_ids import own_id
 from tests.patience import PATIENCE_S
 
-if TYPE_CHECKING:
-    RealBench = Any
+type RealBench = Any
 
 pytestmark = pytest.mark.cluster
 

@@ -1,7 +1,5 @@
 """Launches of a real containerizer that wait for a registry or a web server."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

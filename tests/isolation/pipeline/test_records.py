@@ -1,7 +1,5 @@
 """Records of containers, kept for the agent's next life."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

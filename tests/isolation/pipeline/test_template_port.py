@@ -1,7 +1,5 @@
 """Templates in the real helper process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Without cgroups, the use of a container includes its sessions, so that work in one keeps the task from being idle."""
 
-from __future__ import annotations
-
 import sys
 from subprocess import PIPE, Popen
 

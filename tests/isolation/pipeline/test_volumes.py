@@ -1,7 +1,5 @@
 """The directories that a task group shares, and the owners of persistent volumes."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

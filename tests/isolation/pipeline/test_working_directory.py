@@ -1,7 +1,5 @@
 """A task's working directory holds only its user's files, and keeps its path from one attempt to the next."""
 
-from __future__ import annotations
-
 import io
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """What must hold between two tasks of one Unix user, with and without cgroups."""
 
-from __future__ import annotations
-
 from mesos_actor.isolation.launcher.process_tree import descendants_of
 from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import ContainerExited, KillContainer

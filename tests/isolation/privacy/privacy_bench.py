@@ -1,7 +1,5 @@
 """Real containers with private views of the host."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from mesos_actor.isolation.confinement.isolator import RootIsolator

@@ -1,7 +1,5 @@
 """A task with an image can have the host's /sys, and must not see other containers' cgroups there."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

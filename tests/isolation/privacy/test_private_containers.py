@@ -1,7 +1,5 @@
 """Private launches with containers and secrets, by a real launcher. test_teams.py in tests/cluster has plain tasks."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

@@ -1,7 +1,5 @@
 """A job whose tasks a real launcher runs in reused containers, however slow the host is."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

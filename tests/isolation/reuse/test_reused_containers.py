@@ -1,7 +1,5 @@
 """Tasks in reused containers, by a real launcher."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The files of a move: what arrives, and what neither a hostile volume nor a hostile agent can do to the new host."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import stat

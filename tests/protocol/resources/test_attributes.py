@@ -1,7 +1,5 @@
 """Attributes of agents: read, printed, refused."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """What resources print, read, refuse and choose; the laws of their arithmetic are in test_laws.py."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 

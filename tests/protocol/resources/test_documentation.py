@@ -1,7 +1,5 @@
 """What docs/reference/scheduling.md and docs/work/placement.md say is what happens."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

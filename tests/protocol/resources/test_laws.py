@@ -1,7 +1,5 @@
 """The laws of resource arithmetic, over bundles of every kind, name and role."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

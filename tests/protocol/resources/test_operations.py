@@ -1,7 +1,5 @@
 """Resource operations convert resources without making or losing any, and refuse what Mesos refuses."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

@@ -1,7 +1,5 @@
 """Counting equal bundles gives what subtracting them one by one does."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.resources.bundle import Remainder, Resources

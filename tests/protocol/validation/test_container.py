@@ -1,7 +1,5 @@
 """Names of images, and what a ContainerSpec may ask for."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

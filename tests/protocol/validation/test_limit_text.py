@@ -1,7 +1,5 @@
 """Limits as people write them: read exactly, and refused with the name, the value and the fix."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.errors import InvalidInput

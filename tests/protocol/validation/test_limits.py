@@ -1,7 +1,5 @@
 """Limits: judged against requests, summed for an executor."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

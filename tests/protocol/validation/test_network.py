@@ -1,7 +1,5 @@
 """Published ports and subnets: what is refused, with which words."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

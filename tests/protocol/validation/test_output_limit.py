@@ -1,7 +1,5 @@
 """How much of a task's output is kept."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.errors import InvalidInput

@@ -1,7 +1,5 @@
 """Limits of processes: what can be asked for, and what is refused with its name."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

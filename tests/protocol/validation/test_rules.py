@@ -1,7 +1,5 @@
 """Each rule with its text."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The registry's rules for jobs: their names, their submissions, and what is left of them."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

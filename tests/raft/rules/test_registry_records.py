@@ -1,7 +1,5 @@
 """What the registry's commands change; and, as a law, that repeating one changes nothing."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """What the registry's commands do to invitations, keys, members and agents."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

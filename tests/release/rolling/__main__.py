@@ -10,8 +10,6 @@ With --cgroups the tasks are confined containers under user-mode Linux: one mast
 whose layers that kernel cannot mount. Under QEMU without KVM, this work had not all begun after 25 minutes.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """A machine of the upgraded cluster: a master, an agent or a user's laptop."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

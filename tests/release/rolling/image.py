@@ -1,7 +1,5 @@
 """An image that the previous release has pulled, and that must start when its registry is gone."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """A job with a key that is new in this release. A release that adds a key to job files fills in `KEYS`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.features.jobs.specs.cron import CronTiming

@@ -1,7 +1,5 @@
 """A member's work, which must not notice the upgrade. Her laptop keeps the older release throughout."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

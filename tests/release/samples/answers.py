@@ -4,8 +4,6 @@ Every recorded value must be there again, and be equal. A later answer may have 
 is a pattern for the path of a value, such as `jobs --all[store].progress.ready`, in which `*` stands for any text.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import time

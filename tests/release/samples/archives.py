@@ -13,8 +13,6 @@ A sample is a stopped cluster that one release has filled, as /srv of a `Machine
 All keys and secrets in a sample were made for that sample, and open nothing else.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

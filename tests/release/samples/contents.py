@@ -4,8 +4,6 @@ Samples that exist never change. So when a release stores something new, add a s
 and leave the names and values of the other steps alone: `test_samples.py` looks for them in every sample.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

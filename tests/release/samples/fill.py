@@ -6,8 +6,6 @@
 `contents.py` says what a sample holds, and `archives.py` where it is kept. Its keys are throw-away keys of its own.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

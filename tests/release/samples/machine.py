@@ -4,8 +4,6 @@ Stored data names paths, ports and its host. On this machine those are the same 
 or opened, and tell nothing about the real host. The machine has no network but its own loopback. Needs root.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Work directories that fill up, slow down, hang, rot or are copied."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """Hosts that are cut off or change their addresses, and a client that floods the masters."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import time

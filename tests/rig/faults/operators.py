@@ -1,7 +1,5 @@
 """What an operator does to hosts while they work."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Generator

@@ -1,7 +1,5 @@
 """Processes that are killed, paused or slowed down, and hosts that lose their power."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Generator
 

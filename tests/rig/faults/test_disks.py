@@ -1,7 +1,5 @@
 """Which bits are flipped, and what a daemon may do about them."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from unittest.mock import MagicMock, Mock

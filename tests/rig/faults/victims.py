@@ -1,7 +1,5 @@
 """Whom a fault hits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.rig.nodes import Node

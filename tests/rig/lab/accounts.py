@@ -1,7 +1,5 @@
 """Holds what a member is told against the ledger: her jobs' reports, the web page, and for Slurm's jobs `sacct`."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """examples/platform, deployed from its folder again and again. Each round sells on a new day, and sums that day up."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from datetime import date, timedelta

@@ -4,8 +4,6 @@ Results must be right, and the teams must get their shares. The sweeps are real 
 mostly sleep or wait, since all hosts share this machine.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

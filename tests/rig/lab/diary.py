@@ -1,7 +1,5 @@
 """What the picture of a day is drawn from. It is kept as diary.json, beside the ledger."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from tests.rig.premises import Mark

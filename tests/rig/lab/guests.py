@@ -1,7 +1,5 @@
 """The day's guests: a MapReduce, a framework of Apache Mesos, a uv project and etcd, each run as its guide says."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

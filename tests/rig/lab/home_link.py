@@ -1,7 +1,5 @@
 """The link of a member who works from home: long, narrow, and now and then dead."""
 
-from __future__ import annotations
-
 import ctypes
 import random
 import time

@@ -1,7 +1,5 @@
 """What goes wrong during the day, with the faults that only the lab's own jobs can have."""
 
-from __future__ import annotations
-
 import contextlib
 import filecmp
 import itertools

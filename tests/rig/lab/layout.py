@@ -1,7 +1,5 @@
 """The lab's teams and hosts."""
 
-from __future__ import annotations
-
 from tests.rig.premises import Layout, Team
 
 MEMBER_OF_BOTH = "jo"

@@ -3,8 +3,6 @@
 A few jobs really run. A backup then gets many copies of them, spread over the past year, and is restored.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -3,8 +3,6 @@
 To draw a finished day again, in the day's environment: python -m tests.rig.lab.picture build/rig/day/diary.json day.png
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import NamedTuple

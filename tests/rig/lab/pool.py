@@ -1,7 +1,5 @@
 """The provider of the lab's pool, whose hosts are separate hosts like all others."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The judge decides when and how often a task may run. The functions assert only what no ledger shows: the results.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

@@ -1,7 +1,5 @@
 """Whether the teams got their shares, which is no promise that the judge checks."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

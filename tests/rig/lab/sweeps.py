@@ -4,8 +4,6 @@ Each sweep begins as a repository with two mistakes. Her results stay in the clu
 evening she fetches them, and each file must equal that of a plain run on this machine.
 """
 
-from __future__ import annotations
-
 import filecmp
 import json
 import shutil

@@ -1,7 +1,5 @@
 """The verdict on shares can be bad."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.rig.lab.shares import Sample, judge_shares

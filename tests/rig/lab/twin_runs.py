@@ -1,7 +1,5 @@
 """A script and a command, which must give the same result on the cluster as on their owner's laptop."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

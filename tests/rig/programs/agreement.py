@@ -1,7 +1,5 @@
 """`agreement.py MASTERS KEY_DIR` prints nothing if one master leads, and all masters have the same registry."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import Counter

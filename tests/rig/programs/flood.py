@@ -6,8 +6,6 @@ It writes the wire format through a bare ZeroMQ socket, so that no limit in our 
 sends one kind of frame (`KINDS`) for `CONNECTION_S`, as fast as the master reads; then the next connection opens.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sys

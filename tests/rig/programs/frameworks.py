@@ -9,8 +9,6 @@ Each persists every status update before acting on it. The custom framework retr
 each attempt is a task with its own id. Every task adds a line to the ledger, so a task that runs twice is detected.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from pathlib import Path

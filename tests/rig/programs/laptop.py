@@ -4,8 +4,6 @@ Each line there is `KIND NUMBER STATE [TEXT]`. Work is `asked` before it is hand
 or `failed`. Independently, whatever runs on an agent adds `effect KIND NUMBER` to the ledger.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import subprocess

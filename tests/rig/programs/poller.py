@@ -3,8 +3,6 @@
 The file `polls` appears with the first answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -3,8 +3,6 @@
 `registers.py MASTERS KEY_DIR STOP_FILE HISTORY_FILE` works until the stop file exists.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

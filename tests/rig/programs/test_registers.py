@@ -1,7 +1,5 @@
 """Histories of writes and reads that one register could have, and such that none could."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import pytest

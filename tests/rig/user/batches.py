@@ -1,7 +1,5 @@
 """The plot of work that ends: a batch, a `run`, a cron job's run, or a job of `sbatch`."""
 
-from __future__ import annotations
-
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.user.front_ends import Submission, in_python
 from tests.rig.user.office import PATIENCE_S

@@ -1,7 +1,5 @@
 """What happens to the cluster under all stories of a wave."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """One description of a job, as a line for the shell at each front end."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Alice is the user, and Carol her teammate. Bob belongs to another team.
 """
 
-from __future__ import annotations
-
 import compileall
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What the plots of all front ends share: a folder with code, and a ledger that says what has really run."""
 
-from __future__ import annotations
-
 import abc
 import random
 import re

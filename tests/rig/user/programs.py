@@ -1,7 +1,5 @@
 """The plots of a service, and of a Python program with calls or an actor."""
 
-from __future__ import annotations
-
 from tests.cluster.separate_hosts import wait_until
 from tests.rig.user.front_ends import Submission
 from tests.rig.user.office import PATIENCE_S

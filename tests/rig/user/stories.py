@@ -1,7 +1,5 @@
 """Draws stories so that each has many pairs of values that no earlier story had."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterable

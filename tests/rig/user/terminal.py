@@ -1,7 +1,5 @@
 """One story's shell. All that a story does goes through here, so that the story can be printed as a script."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The random user's values, and how stories are drawn from them."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.rig.user.front_ends import BASE

@@ -3,8 +3,6 @@
 New values find faults, and more seeds do not. So add a value for each new option, and each fault that a person finds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """The ways of reading a job that has ended. Each is held against the documents' outcome and against the ledger."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Plays stories in waves. The stories of a wave run side by side on one cluster, and share a fault."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterator, Sequence

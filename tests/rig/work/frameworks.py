@@ -1,7 +1,5 @@
 """Schedulers that run on their users' hosts, and that faults may hit too (programs/frameworks.py)."""
 
-from __future__ import annotations
-
 from mesos_actor.simulation.judge.record import (
     NEVER,
 )

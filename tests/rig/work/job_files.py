@@ -1,7 +1,5 @@
 """A service and one batch after another, whose every process the judge of the promises sees."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.simulation.judge.record import (

@@ -1,7 +1,5 @@
 """A laptop's commands, calls, batches and writes to an actor (programs/laptop.py). None may be lost or doubled."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Writes and reads of the registry, whose history must be linearizable (programs/registers.py)."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import msgspec

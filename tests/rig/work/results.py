@@ -1,7 +1,5 @@
 """A member's sweeps, whose results stay on the agents' disks through all faults, and are compared byte by byte."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

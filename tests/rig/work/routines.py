@@ -1,7 +1,5 @@
 """Things that people do again and again, each with a result that must be right."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

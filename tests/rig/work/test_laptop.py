@@ -1,7 +1,5 @@
 """The audit of a laptop's requests can fail."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.rig.ledger import count_effects

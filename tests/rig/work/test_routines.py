@@ -1,7 +1,5 @@
 """The verdict on routines can be bad."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.rig.premises import Mark

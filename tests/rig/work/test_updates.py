@@ -1,7 +1,5 @@
 """Histories with something planted in them: the judge finds exactly that, and nothing in those that are well."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

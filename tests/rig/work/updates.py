@@ -3,8 +3,6 @@
 The judge of the promises sees no status updates. `runs` gives the number of times that a task started, by the ledger.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The bridge answers every request, and protects its client from the user's callbacks."""
 
-from __future__ import annotations
-
 import queue
 import sys
 from collections.abc import Callable

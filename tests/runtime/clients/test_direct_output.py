@@ -1,7 +1,5 @@
 """Output that went directly to a file: from the launcher's note, through the agent's answer, to the client's read."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

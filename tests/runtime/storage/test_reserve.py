@@ -1,7 +1,5 @@
 """The space that a process keeps for its records."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Whichever operator's program hangs, its children end with it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """Each call behaves the same whether this Python has it or, like conda's, lacks it."""
 
-from __future__ import annotations
-
 import os
 import re
 import select

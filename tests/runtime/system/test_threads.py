@@ -1,7 +1,5 @@
 """Work on threads comes back onto the loop, as long as somebody wants it."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """Jobs of several users in a simulated cluster, with a count of what runs and of what was launched."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

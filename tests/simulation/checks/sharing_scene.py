@@ -1,7 +1,5 @@
 """Quotas, jobs and preemption in a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The history through crashes of masters and agents, and the planted bugs that its invariant must find."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

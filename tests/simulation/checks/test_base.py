@@ -1,7 +1,5 @@
 """Each invariant fires when what it watches for is broken, and only then."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache
 

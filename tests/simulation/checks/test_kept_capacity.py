@@ -1,7 +1,5 @@
 """On a full cluster, an instance that has run keeps its capacity, and a replacement goes before the queue."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

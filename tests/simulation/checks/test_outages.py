@@ -1,7 +1,5 @@
 """An outage costs no work: a host that returns keeps its tasks, and a host that is dead is missed in the usual time."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

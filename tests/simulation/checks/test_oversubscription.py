@@ -1,7 +1,5 @@
 """Revocable resources in a simulated cluster: lent by real usage, and taken back."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor import Framework

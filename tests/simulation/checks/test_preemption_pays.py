@@ -1,7 +1,5 @@
 """Tasks are killed only for a job that then starts, whatever else than cpus and memory that job needs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Who goes next in a simulated cluster: jobs go in, and their starts come out. With planted bugs."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

@@ -1,8 +1,6 @@
 """Quotas, preemption, gangs and planned starts in a simulated cluster, and a planted bug for each invariant of
 sharing."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """An executor's task is judged by who reported its end and when, and by the size of its container."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

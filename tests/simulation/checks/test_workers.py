@@ -1,7 +1,5 @@
 """Jobs that own jobs, in a simulated cluster. With planted bugs."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Instructs the built-in schedulers of a simulated cluster."""
 
-from __future__ import annotations
-
 import json
 
 from mesos_actor.actors.actor import Actor, Context, handles

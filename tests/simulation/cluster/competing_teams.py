@@ -1,7 +1,5 @@
 """A simulated cluster that several teams share."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.testing import SimCluster, cluster
 from tests.protocol.access_rules import rule

@@ -1,7 +1,5 @@
 """Services and drains in a simulated cluster."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

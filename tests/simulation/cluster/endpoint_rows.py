@@ -1,7 +1,5 @@
 """Reads the endpoints of a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.actors.endpoint_list import EndpointList

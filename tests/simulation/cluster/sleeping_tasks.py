@@ -1,7 +1,5 @@
 """Long tasks in a simulated cluster."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.framework import command_task
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState

@@ -1,7 +1,5 @@
 """Teams in a simulated cluster, and their requests."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Teams with secrets under three simulated masters."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.testing import SimCluster, cluster

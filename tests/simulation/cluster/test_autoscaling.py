@@ -1,7 +1,5 @@
 """Services that scale by themselves, and the retirement of a chosen instance."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

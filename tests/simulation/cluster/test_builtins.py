@@ -1,7 +1,5 @@
 """The built-in schedulers in a simulated cluster that loses agents."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -4,8 +4,6 @@
 `SIM_FIRST_SEED=...` tries others.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulated operator."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.hosts import UncordonAgent
 from mesos_actor.protocol.messages.scheduler import Teardown

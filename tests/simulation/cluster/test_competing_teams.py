@@ -1,7 +1,5 @@
 """Teams that compete in a simulated cluster: guarantees, holds and unanswered offers."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Variables, templates and init steps, from the job file to the container."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

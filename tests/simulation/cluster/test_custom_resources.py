@@ -1,7 +1,5 @@
 """GPUs and custom resources in the built-in schedulers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

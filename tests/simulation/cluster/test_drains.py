@@ -1,7 +1,5 @@
 """Cordons, drains, maintenance, the event journal and `why` in a simulated cluster."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The first end that a framework hears of has its cause or result, also if its master has just restarted."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """The endpoints of a service in a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

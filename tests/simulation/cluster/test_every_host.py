@@ -1,7 +1,5 @@
 """The instances of a service with `every_host` are the first on their hosts, and the last."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 Each job is one long task that may not be retried, so whatever is charged to the task ends the job.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The faults in which an operator or another team takes something away from a framework."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Exec sessions of a team: whose limit they count against, how they end, and input that overtakes itself."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

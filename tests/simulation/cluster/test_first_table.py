@@ -1,7 +1,5 @@
 """A cluster that has users has an access table, also if an earlier release has stored it without one."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """HTTP frameworks under faults of masters, gateways, agents and requests. `SIM_SEEDS=500` tries more seeds."""
 
-from __future__ import annotations
-
 import random
 from unittest.mock import create_autospec
 

@@ -1,7 +1,5 @@
 """A request that meets a transfer of the lead is carried out, however the transfer ends."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US

@@ -1,7 +1,5 @@
 """Waiting for a batch with a held query, among teams and through a change of leader."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

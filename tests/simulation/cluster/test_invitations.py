@@ -1,7 +1,5 @@
 """Invitations on a simulated cluster: who may invite, and how often a token admits while leaders change."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A job's key survives its leader, and ends with the job or with its owner's keys."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.ids import OperationId

@@ -1,7 +1,5 @@
 """The life of tasks in a whole cluster on virtual time: they run, are killed, lose their agent, master or framework."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

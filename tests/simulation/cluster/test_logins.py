@@ -1,7 +1,5 @@
 """HTTP secrets, links and keys that expire, on a simulated cluster whose leader changes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Members of a team: their default role, services of one name in two roles, and the jobs of somebody who has left."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Faults are drawn for the cluster under test, and one that cannot strike is an error."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A submitter's variables serve nobody else, and last as long as their job."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts.access import secrets

@@ -1,7 +1,5 @@
 """Constraints and scores of the built-in schedulers, on three agents in zone a and one in zone b."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks and sidecars under drawn faults."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

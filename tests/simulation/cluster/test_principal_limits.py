@@ -1,7 +1,5 @@
 """One key tries to fill the leader's memory, and a team to multiply its limits by its keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Who may read a sandbox, while its task runs and after its framework has ended."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import Actor, Context

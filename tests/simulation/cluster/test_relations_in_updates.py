@@ -1,7 +1,5 @@
 """An instance and its successor on one host keep that place against the other instances, whichever of the two ends."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

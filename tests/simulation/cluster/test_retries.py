@@ -3,8 +3,6 @@
 What can be lost is collected from a calm run, so a message that is new is lost here too, without anybody adding it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

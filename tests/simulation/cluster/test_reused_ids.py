@@ -1,7 +1,5 @@
 """A framework that uses a task's id twice gets no resources that the master does not count."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US, Actor, Context

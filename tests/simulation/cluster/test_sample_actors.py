@@ -1,7 +1,5 @@
 """The sample program of drawn plans does not take a rightful refusal for a fault."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US

@@ -1,7 +1,5 @@
 """Services with an instance on every host, and with at most one task for each instance."""
 
-from __future__ import annotations
-
 import json
 import random
 from functools import partial

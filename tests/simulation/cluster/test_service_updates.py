@@ -1,7 +1,5 @@
 """Updates of services that the cluster hosts, with real checks and sidecars, while leaders change."""
 
-from __future__ import annotations
-
 import os
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """A job does not go on waiting when its masters are quick again."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.testing import cluster

@@ -1,7 +1,5 @@
 """No stored job keeps the cluster down: neither by a label, nor by a fault in the leader's own code."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """One team tries to take what no quota counts, and to learn of another from `why`."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A team cannot outlast an operator's requests: a teardown, a forced drain, an export, a new table or key."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Three teams on a simulated cluster, one of them hostile."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter, deque
 from collections.abc import Callable

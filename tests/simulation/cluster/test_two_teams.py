@@ -1,7 +1,5 @@
 """Carol is in two teams. Her work, and its credential, get nothing from her other team."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

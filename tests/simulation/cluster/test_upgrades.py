@@ -1,7 +1,5 @@
 """A new key is never ignored, and is not stored before the upgrade is finished. `umask` plays the new key."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """A visit passes on a sound cluster, and fails the run when the cluster tells or allows something wrong."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

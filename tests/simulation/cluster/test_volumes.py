@@ -1,7 +1,5 @@
 """Reservations and persistent volumes in a simulated cluster: by frameworks, by operators, and for services."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from typing import Any

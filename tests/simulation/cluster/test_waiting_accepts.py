@@ -1,7 +1,5 @@
 """The rest of an accept that waits for its turn in the master is no unanswered offer."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

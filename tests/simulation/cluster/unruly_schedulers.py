@@ -1,7 +1,5 @@
 """Schedulers that press against a team's bounds."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

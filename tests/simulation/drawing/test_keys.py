@@ -4,8 +4,6 @@ If a test here fails for something that you have added, draw it in simulation/dr
 promises. List it below only if it cannot change when, where or how often a task runs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """Situations make of chance what they say: who leads changes, a line is held up meanwhile, a framework is away."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

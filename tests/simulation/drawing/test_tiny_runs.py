@@ -1,7 +1,5 @@
 """Tiny runs aim their one fault, and are part of the search."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

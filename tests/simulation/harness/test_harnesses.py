@@ -1,7 +1,5 @@
 """Each kind of actor alone, as an author would test it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Small scenarios in which the product has once broken a promise."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mesos_actor.actors.actor import SECOND_US

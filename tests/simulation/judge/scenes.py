@@ -1,7 +1,5 @@
 """Small clusters and job files for the tests of the judge."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any

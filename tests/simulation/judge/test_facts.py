@@ -1,7 +1,5 @@
 """What the judge concludes from a ledger."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.testing import workload

@@ -1,7 +1,5 @@
 """Small scenarios in which the cluster once broke a promise."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts.scheduling import SchedulerCore

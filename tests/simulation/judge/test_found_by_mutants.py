@@ -1,7 +1,5 @@
 """The kinds of harm that random bugs have shown the judge to miss. A true record passes, and a falsified one fails."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Who gets capacity: one scene for each rule of the scheduler core or the judge that is easy to get wrong."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

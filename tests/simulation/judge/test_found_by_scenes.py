@@ -1,7 +1,5 @@
 """What the first scenes have found wrong, in the cluster or in the judge."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US

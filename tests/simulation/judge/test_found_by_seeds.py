@@ -1,7 +1,5 @@
 """Scenes in which the search has found the planner or the judge wrong."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import pytest

@@ -1,7 +1,5 @@
 """A trouble excuses only what it can affect, and a lasting one only for five minutes. Each test falsifies a record."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

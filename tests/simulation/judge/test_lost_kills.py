@@ -1,7 +1,5 @@
 """An unwanted attempt is stopped, although its host is cut off and its kill dies with the leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US

@@ -1,7 +1,5 @@
 """A role is at its limit, and the work that must yield is spread over several hosts."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from typing import Any
 

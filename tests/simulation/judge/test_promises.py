@@ -1,7 +1,5 @@
 """Each promise is kept in a small run, and is seen to break when the record of that run is falsified."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import cache

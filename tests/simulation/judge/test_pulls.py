@@ -1,7 +1,5 @@
 """Slow and failing pulls in a whole cluster: what users see, and which deadlines wait."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US

@@ -1,7 +1,5 @@
 """Pools spend no money in silence: on tasks that no host lasts for, or on hosts that keep dying."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A task that is reported as finished has its files, whenever the power goes."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.simulation.drawing.job_files import command

@@ -1,7 +1,5 @@
 """A test of a job that can never start fails, and says why."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

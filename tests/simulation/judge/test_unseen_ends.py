@@ -1,7 +1,5 @@
 """Tasks that fail before they start, and hosts that cannot return."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ Each replaces one piece of a module's source. When a change of the product moves
 users would suffer the same.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

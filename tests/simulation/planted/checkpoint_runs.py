@@ -1,7 +1,5 @@
 """Plays drawn trainings or pipelines, in a process that may have a planted bug."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from mesos_actor.simulation.drawing.pipelines import draw_pipeline_run

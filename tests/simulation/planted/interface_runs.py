@@ -1,7 +1,5 @@
 """For each planted bug of an interface, a drawn run that shows the bug."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

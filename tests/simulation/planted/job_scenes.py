@@ -1,7 +1,5 @@
 """A few jobs with at most two faults, each scene under the names of the planted bugs whose harm it shows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from mesos_actor.actors.actor import SECOND_US

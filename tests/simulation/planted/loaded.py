@@ -1,7 +1,5 @@
 """Plants a bug in a module that is loaded already, which saves the second that a new process needs for its imports."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect

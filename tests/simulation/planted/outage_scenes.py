@@ -1,7 +1,5 @@
 """Small outages, each under the name of the planted bug that it exposes."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol import instructions
 from mesos_actor.simulation.drawing.job_files import command
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster, faults, workload

@@ -11,8 +11,6 @@ No run begins after 55 minutes of CPU, so two cores need at most half an hour. T
 ten were found by then.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib.machinery
 import os

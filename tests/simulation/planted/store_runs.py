@@ -1,7 +1,5 @@
 """Plays drawn stores, in a process that may have a planted bug."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Colleagues in one team. Each scene is listed under the name of the planted bug that it exposes."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.testing import SimCluster, workload

@@ -1,7 +1,5 @@
 """The planted bugs still fit the product, and the search finds one of them."""
 
-from __future__ import annotations
-
 import multiprocessing
 import re
 import subprocess

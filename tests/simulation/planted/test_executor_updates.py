@@ -1,7 +1,5 @@
 """Drawn updates and rollbacks of a scheduler, with crashes: no task is cut short, and no outdated executor stays."""
 
-from __future__ import annotations
-
 import multiprocessing
 import random
 from concurrent.futures import ProcessPoolExecutor

@@ -3,8 +3,6 @@
 The bugs that need a new process, because they change a constant or were written with a promise, are in test_bugs.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache, partial
 

@@ -1,7 +1,5 @@
 """The measure of the search counts only the bugs that break a run by themselves, and needs few runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """The code under test reaches its fixture's cluster and no other."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A simulated test that passes says what it has not shown: as a replay, and as a search that has met nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 import mesos_actor.testing  # noqa: F401 once for all: the runs in here put sys.modules back when they end

@@ -1,7 +1,5 @@
 """A forked daemon behaves like a new process."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The guard against real clusters holds from a test's first fixture to the test's end."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """The pytest plugin, in pytest runs of their own."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

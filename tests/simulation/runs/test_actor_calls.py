@@ -1,7 +1,5 @@
 """A report on actors names the actor, the method and the result."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor import Actor, ActorCrashed

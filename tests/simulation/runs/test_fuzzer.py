@@ -1,7 +1,5 @@
 """Drawn runs: played, counted, shrunk, told; planted bugs are found soon and shrink to one or two faults."""
 
-from __future__ import annotations
-
 import json
 import math
 import random

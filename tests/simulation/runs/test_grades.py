@@ -1,7 +1,5 @@
 """A failure is *slow* only if the work is then done, and a slow failure hides no wrong one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The figures of `sim FILE…`, on days whose harm is known."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

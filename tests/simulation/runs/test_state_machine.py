@@ -1,7 +1,5 @@
 """A state machine that is written from the guide meets faults, accepts servers, and finds an author's mistakes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 

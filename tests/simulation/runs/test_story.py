@@ -1,7 +1,5 @@
 """A report shows who holds the capacity, and shrinking keeps the cause."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.simulation.judge.promises import Breach, Promise

@@ -1,7 +1,5 @@
 """Reading logs: both formats, odd records, malformed lines."""
 
-from __future__ import annotations
-
 import gzip
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Replays through the real master, also of what a cluster has recorded itself."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

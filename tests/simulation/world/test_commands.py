@@ -1,7 +1,5 @@
 """The simulator takes any shell line, and agrees with a real shell on those that it models."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,9 +1,7 @@
 """The simulated containerizer does what its plan says, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -23,8 +21,7 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.simulation.world.containers import Fate
 
-if TYPE_CHECKING:
-    FakeBench = Any
+type FakeBench = Any
 
 A = ContainerId("a.000000000001")
 Launch = Callable[..., LaunchContainer]

@@ -1,7 +1,5 @@
 """Equal set-up, seed and plan: equal runs. runs/test_fuzzer.py compares those of different processes."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

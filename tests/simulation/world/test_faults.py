@@ -1,7 +1,5 @@
 """Faults as data: written and read again, and each does what it says."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Inside a simulation nothing may be asked of the real world, and the error says what to use instead."""
 
-from __future__ import annotations
-
 import os
 import pkgutil
 import random

@@ -1,7 +1,5 @@
 """Simulated links can have a rate."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.simulation.drawing.trials import NARROW_BYTES_PER_S, draw_trial

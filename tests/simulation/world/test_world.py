@@ -1,7 +1,5 @@
 """The simulated world: time, links, disks, crashes, and the same run each time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

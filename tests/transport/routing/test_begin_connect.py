@@ -1,7 +1,5 @@
 """The probe of a silent master asks only its kernel."""
 
-from __future__ import annotations
-
 import socket
 
 from mesos_actor.transport.routing.routes import begin_connect

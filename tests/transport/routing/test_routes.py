@@ -1,7 +1,5 @@
 """Names are resolved off the loop and keep their last answer, and a relay is used only where nothing direct works."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

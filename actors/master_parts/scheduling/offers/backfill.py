@@ -7,8 +7,6 @@ users that it keeps out would fall below it in the order by that very fact, and 
 nothing. A plan whose start is only a distant guess is never firm.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import msgspec

@@ -14,8 +14,6 @@ offers again at once, a few times. After that the pauses grow until it launches 
 Pure: the master reports events and asks which frameworks must wait. (Binary exponential back-off, as in RFC 6298 5.5.)
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import msgspec

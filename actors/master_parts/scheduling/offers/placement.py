@@ -5,8 +5,6 @@ A gang gets resources for all of its tasks at once, or nothing. It never holds a
 two gangs cannot deadlock.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cached_property, partial

@@ -4,8 +4,6 @@ Each task bears on the next, so the order changes with every offer. (Nomad: spre
 topology spread)
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -15,9 +13,9 @@ from mesos_actor.actors.constraints import Constraint, Operator, count_allowed
 from mesos_actor.actors.master_parts.scheduling.host import Host
 from mesos_actor.actors.master_parts.scheduling.request import HostSpec, Peers, ResourceRequest
 
-_Domain = list[tuple[int, int, Host]]
+type _Domain = list[tuple[int, int, Host]]
 """A heap of the hosts that differ only in their own tasks, each with the score of those and its place among equals."""
-_Rank = tuple[int, ...]
+type _Rank = tuple[int, ...]
 
 
 class HostRanking:

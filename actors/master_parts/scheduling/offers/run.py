@@ -15,8 +15,6 @@ Agents are visited in random order. A job without declared demand gets all that 
 does, it is passed over, and those after it must not delay it (backfill.py).
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Hashable, Iterator
@@ -61,7 +59,7 @@ LARGE_RUN_AGENTS = 100
 """The number of agents from which a run shuffles them only for a job that has declared no demand."""
 MANY_SEARCHES = 8
 """The number of different waiting jobs from which a new one is first tried alone."""
-Selection = Callable[[QueueEntry], bool] | None
+type Selection = Callable[[QueueEntry], bool] | None
 _UNRESERVED = frozenset("*")
 
 

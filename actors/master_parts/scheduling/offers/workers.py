@@ -4,8 +4,6 @@ The driver declares the whole gang, so it waits, is planned and preempts like an
 `for_workers` are then offered to those, in the same run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from mesos_actor.actors.master_parts.scheduling.host import only_ports, trimmed

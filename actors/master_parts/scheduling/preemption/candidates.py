@@ -1,7 +1,5 @@
 """A preemption plan's view of one host: its free capacity, its possible victims, and the plan's choices there."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Hashable, Sequence
 from operator import sub
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Plans which elastic tasks are preempted for a waiting job, by the rules in ../elastic.py. A plan changes nothing."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from functools import cached_property

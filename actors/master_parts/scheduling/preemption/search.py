@@ -2,8 +2,6 @@
 with which of the two planners.
 """
 
-from __future__ import annotations
-
 import enum
 import random
 from collections import deque
@@ -46,7 +44,7 @@ SPARE_CANDIDATES = 16
 MAX_JOBS_AHEAD = 100
 """The most jobs ahead of a preempting job in its user's queue that are checked for a planned start."""
 
-Underway = Callable[[], Iterable[tuple[QueueEntry, Vector]]]
+type Underway = Callable[[], Iterable[tuple[QueueEntry, Vector]]]
 """A function that returns the changes of consumption that earlier preemptions will cause: their claims, and negative
 ones for their victims.
 """

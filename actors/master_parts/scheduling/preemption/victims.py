@@ -22,13 +22,11 @@ A quota is not tied to a host. So if no single host has enough victims for a lim
 several hosts.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import reduce
 from operator import add, neg, sub
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -52,7 +50,7 @@ STREAK_PER_VICTIM = 4
 """The number of victims in a row after which a plan tries one more victim per step. One at a time, thousands of small
 tasks would take longer than the election timeout.
 """
-Offered: TypeAlias = Callable[[str, int], int]
+type Offered = Callable[[str, int], int]
 """A function that returns how much a role with a guarantee has in unanswered offers, of the kind with a given index."""
 
 

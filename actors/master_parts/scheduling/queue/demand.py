@@ -1,7 +1,5 @@
 """A job's remaining demand: its declared tasks, minus those that were launched or fit in its unanswered offers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from hashlib import blake2b
 from operator import add, sub

@@ -4,8 +4,6 @@ A filter belongs to a framework in a role and to an agent. It blocks offers that
 (Mesos: `RefusedOfferFilter` in src/master/allocator/mesos/hierarchical.cpp)
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Iterable, Iterator

@@ -1,9 +1,6 @@
 """Nodes of the role tree (role_tree.py): roles, their virtual leaves, users, and frameworks with their filters."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TypeAlias
 
 import msgspec
 
@@ -17,7 +14,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 DEFAULT_WEIGHT_MILLI = 1_000
 """The fair-share weight of a node without a configured weight, in thousandths."""
 
-SortKey: TypeAlias = "tuple[int, int, str, Node]"
+type SortKey = tuple[int, int, str, Node]
 """(weighted share, times chosen, name, node): how siblings are sorted. Names differ, so nodes are never compared.
 In a job queue the first two are the negative priority and the nice value."""
 

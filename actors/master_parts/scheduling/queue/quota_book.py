@@ -9,11 +9,8 @@ A limit for each user cuts across that tree, since one user may work in several 
 user has an **allowance** there: an account outside the tree, which is charged with all that the user's jobs hold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import TypeAlias
 
 from mesos_actor.actors.master_parts.scheduling.vectors import Kinds, Vector
 from mesos_actor.protocol.ids import Role
@@ -24,7 +21,7 @@ from mesos_actor.protocol.validation.quotas import lineage
 UNLIMITED = 1 << 62
 """The amount that stands for no quota limit: more than any cluster has."""
 
-Charges: TypeAlias = "tuple[tuple[QuotaAccount, Vector], ...]"
+type Charges = tuple[tuple[QuotaAccount, Vector], ...]
 
 
 class Meter:

@@ -20,8 +20,6 @@ Every group holds its live children in a sorted list: a change costs two binary 
 front. Unlike a heap, the list can be read in order without removing entries.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator
 from math import lcm

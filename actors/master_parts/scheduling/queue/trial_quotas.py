@@ -1,7 +1,5 @@
 """Quota accounts for planning. A plan charges these copies, so the real accounts never change."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cached_property
 from operator import add

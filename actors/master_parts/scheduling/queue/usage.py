@@ -4,15 +4,12 @@ Who has always held half of the cluster has a past use of 0.5. One half-life aft
 (Slurm: the decayed usage of its multifactor priority)
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from heapq import nlargest
-from typing import TypeAlias
 
 import msgspec
 
-UsageKey: TypeAlias = tuple[str, str]
+type UsageKey = tuple[str, str]
 """The key of a past use: a role and a principal. Without a principal: the role with all below it, or as `ROLE/.` only
 its own users.
 """

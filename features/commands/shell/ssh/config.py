@@ -1,7 +1,5 @@
 """The lines for ~/.ssh/config that make `ssh JOB.mesos` work."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

@@ -3,7 +3,7 @@
 It runs in the task, so names and routes are the task's. Standard library of Python 3.8 only.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - Python 3.8
 
 import contextlib
 import os

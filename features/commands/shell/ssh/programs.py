@@ -3,8 +3,6 @@
 The scripts travel in variables, so that the arguments, which the audit log shows, are what the user has asked for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The SSH server for one connection to one task. It listens nowhere: its only client is the ssh that has started it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -11,7 +9,7 @@ import socket
 import threading
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import asyncssh
 
@@ -26,9 +24,7 @@ from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.clients.agent_client import read_task
 from mesos_actor.runtime.loop_signals import loop_signals
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 Reader = asyncssh.SSHReader[bytes]
 Writer = asyncssh.SSHWriter[bytes]

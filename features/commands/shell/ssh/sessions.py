@@ -1,13 +1,10 @@
 """Connects one channel of ssh to an exec session."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
 import signal
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import asyncssh
 
@@ -31,9 +28,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import agent_of
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 class ChannelSession:

@@ -5,8 +5,8 @@ The protocol is draft-ietf-secsh-filexfer-02, with the differences that OpenSSH'
 """
 
 # Paths are bytes, which pathlib does not take.
-# ruff: noqa: PTH101, PTH102, PTH104, PTH105, PTH106, PTH107, PTH115, PTH116, PTH208, PTH211
-from __future__ import annotations
+# ruff: noqa: PTH101, PTH102, PTH104, PTH105, PTH106, PTH107, PTH116, PTH208, PTH211
+from __future__ import annotations  # noqa: TID251 - Python 3.8
 
 import contextlib
 import errno

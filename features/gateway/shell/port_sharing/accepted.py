@@ -1,7 +1,5 @@
 """The gateway's side of a shared port: receives the HTTP connections that the sharing process has accepted."""
 
-from __future__ import annotations
-
 import array
 import asyncio
 import contextlib
@@ -17,7 +15,7 @@ STALLED_MS = 60_000
 of a few seconds would reset a scheduler in a garbage collection, or a reader behind a pager."""
 
 
-async def accepted_sockets(directory: Path) -> AsyncGenerator[socket.socket, None]:
+async def accepted_sockets(directory: Path) -> AsyncGenerator[socket.socket]:
     """Yield each non-ZeroMQ connection to the master that uses `directory`, until that master exits.
 
     The sockets are non-blocking and unread, and the caller must close them:

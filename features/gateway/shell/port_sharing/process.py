@@ -5,11 +5,11 @@ The process exits when the master closes the control socket. It ignores terminat
 so that the master's final messages still reach its peers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
+import gc
 import os
+import resource
 import select
 import signal
 import socket
@@ -177,7 +177,7 @@ class SharingProcess:
             request = read_request(newcomer.socket, newcomer.received)
         except BlockingIOError:
             return
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._forget(newcomer).close()
             return
         if request is not None:
@@ -344,9 +344,6 @@ class SharingProcess:
 
 def main() -> None:
     """Run as `PUBLIC GATEWAYS CONTROL COUNTERS MASTER [off]`: four descriptors, a unix socket; `off`: no HTTP."""
-    import gc
-    import resource
-
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     public, gateways, control = (socket.socket(fileno=int(text)) for text in sys.argv[1:4])

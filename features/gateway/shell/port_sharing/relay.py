@@ -4,8 +4,6 @@ All pairs share one buffer. os.splice is no faster (measured: 15 µs of CPU for 
 would cost four more descriptors for each pair.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

@@ -3,8 +3,6 @@
 A master relays only to the other masters, and to the hosts of agents that are connected to it or to the leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from mesos_actor.protocol.ids import Address, Node, Principal, address, node_of

@@ -8,8 +8,6 @@ For each request the master is asked once, over the control socket, in a line of
 After `tunnel`, an agent connects and shows the token. No relayed byte passes through the master's own process.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hmac
 import os

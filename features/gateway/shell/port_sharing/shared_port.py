@@ -3,8 +3,6 @@
 The sockets stay open while that process restarts, so new connections wait in the kernel's accept queue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -36,7 +34,7 @@ END_S = 3.0
 GATEWAYS = 8
 """The length of the accept queue of the unix socket for gateways."""
 
-Decide = Callable[[str, int, str, int], str]
+type Decide = Callable[[str, int, str, int], str]
 """The function that decides where a relayed connection goes; see `RelayPort.decide`."""
 
 _CLOSED = {

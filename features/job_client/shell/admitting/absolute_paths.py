@@ -5,8 +5,6 @@ nothing, or another checkout. An absolute path of what the copy lacks is left al
 storage that the hosts share. With `train.py ../data`, the task would find nothing beside its copy.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping

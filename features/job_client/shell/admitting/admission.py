@@ -5,11 +5,9 @@
 short command's time is that of its imports, so the code of such a step is imported only then, too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -25,14 +23,23 @@ from mesos_actor.protocol.passed_variables import PREFIX, SECRET_LABEL
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
+lazy from mesos_actor.features.job_client.shell.admitting.hidden_variables import (
+    hide,
+    with_credentials_marked,
+    with_recorded_paths,
+)
+lazy from mesos_actor.features.job_client.shell.admitting.image_pins import ImagePins
+lazy from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell
+lazy from mesos_actor.features.job_client.shell.admitting.own_variables import read, store
+lazy from mesos_actor.features.job_client.shell.finding.names import job_id
+lazy from mesos_actor.features.job_client.shell.sending.workdirs import commit_labels, with_sent_workdirs
+lazy from mesos_actor.features.jobs.specs.services import ServiceSpec
+lazy from mesos_actor.features.jobs.specs.sidecars import GroupShape
+lazy from mesos_actor.features.jobs.specs.workers import worker_specs
+lazy from mesos_actor.protocol.messages.checkpoints import HOSTS_QUERY
+lazy from mesos_actor.protocol.validation.mounts import missing_volume_error
 
-if TYPE_CHECKING:
-    from mesos_actor.features.job_client.shell.admitting.image_pins import ImagePins
-    from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell
-    from mesos_actor.features.jobs.specs.services import ServiceSpec
-    from mesos_actor.features.jobs.specs.sidecars import GroupShape
-
-Table = dict[str, Any]
+type Table = dict[str, Any]
 
 
 class Admitted(NamedTuple):
@@ -82,16 +89,12 @@ def admit(
     shapes = shapes_of(spec)
     _check_scripts(front_end, shapes)
     if passed or shell:
-        from mesos_actor.features.job_client.shell.admitting.own_variables import read
-
         read(passed, shell)
     if spec.notify:
         _require_mail_program(cluster)
     if isinstance(spec, BatchSpec) and any(group.checkpoint for group in spec.task):
         _require_host_for_checkpoints(cluster)
     if spec.parent.isdecimal():
-        from mesos_actor.features.job_client.shell.finding.names import job_id
-
         data = data | {"parent": job_id(cluster, spec.parent)}
 
     if isinstance(spec, BatchSpec):
@@ -102,8 +105,6 @@ def admit(
 
     # A registry may deny the image, which is better known before a large folder has been sent.
     if any(shape.has_image() for shape in shapes):
-        from mesos_actor.features.job_client.shell.admitting.image_pins import ImagePins
-
         pins = pins or ImagePins(cluster, spec.role)
         data = pins.pin_job(data, shapes)
         if isinstance(spec, BatchSpec) and spec.service:
@@ -111,23 +112,15 @@ def admit(
 
     labels: dict[str, str] = {}
     if not are_archives_sent and archives_in(data):
-        from mesos_actor.features.job_client.shell.sending.workdirs import commit_labels, with_sent_workdirs
-
         unsent = data
         data = with_sent_workdirs(cluster, spec.role, unsent, dry_run=dry_run)
         labels = commit_labels(unsent, earlier_commit)
     if (passed or shell) and not dry_run:
-        from mesos_actor.features.job_client.shell.admitting.own_variables import store
-
         data, secret_labels = store(cluster, data, passed, shell, may_rerun=front_end is BATCH)
         labels |= secret_labels
     if front_end in (BATCH, CRON, RUN, SERVICE) and any(table.get("env") for table in tables_in(data)):
-        from mesos_actor.features.job_client.shell.admitting.hidden_variables import with_credentials_marked
-
         data = with_credentials_marked(data, find_stored)
     if any(name in table.get("env", ()) for table in tables_in(data) for name in table.get("hidden_env", ())):
-        from mesos_actor.features.job_client.shell.admitting.hidden_variables import hide, with_recorded_paths
-
         if front_end in (BATCH, CRON) and not dry_run:
             data = with_recorded_paths(data)
         secret = labels.setdefault(SECRET_LABEL, PREFIX + new_id()) if front_end in (BATCH, RUN) else ""
@@ -141,8 +134,6 @@ def shapes_of(spec: BatchSpec | ServiceSpec) -> Sequence[GroupShape]:
         return [spec]
     if not spec.service:
         return spec.task
-    from mesos_actor.features.jobs.specs.workers import worker_specs
-
     return [*spec.task, *worker_specs(spec)]
 
 
@@ -156,9 +147,6 @@ def _check_scripts(front_end: FrontEnd, shapes: Sequence[GroupShape]) -> None:
 
 
 def _check_workers_volumes(spec: BatchSpec, pins: ImagePins) -> None:
-    from mesos_actor.features.jobs.specs.workers import worker_specs
-    from mesos_actor.protocol.validation.mounts import missing_volume_error
-
     for worker in worker_specs(spec):
         if missing := pins.find_missing_volumes(worker):
             raise InvalidInput(f"service {worker.name}: {missing_volume_error(missing)}")
@@ -177,8 +165,6 @@ def _require_mail_program(cluster: Connection) -> None:
 
 def _require_host_for_checkpoints(cluster: Connection) -> None:
     """Raise InvalidInput if a checkpoint could end with its host, and Unavailable if there is no leader."""
-    from mesos_actor.protocol.messages.checkpoints import HOSTS_QUERY
-
     if problems := cluster.query(HOSTS_QUERY):
         raise InvalidInput(f"checkpoint: {problems[0]['text']}")
 

@@ -2,8 +2,6 @@
 sent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

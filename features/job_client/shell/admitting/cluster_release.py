@@ -1,7 +1,5 @@
 """Asks whether the cluster takes the keys that admission adds to a job by itself."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.releases import RELEASE_QUERY, Release, parse_release
 from mesos_actor.runtime.connection import Connection

@@ -3,17 +3,16 @@
 These checks run where a job is written. A job that the cluster has already keeps running as it is.
 """
 
-from __future__ import annotations
-
-__lazy_modules__ = ["mesos_actor.features.job_client.shell.admitting.env_files"]
-
 import re
 from collections.abc import Sequence
 from typing import Any
 
-from mesos_actor.features.job_client.shell.admitting.env_files import read_env_files, read_short_text
+lazy from jinja2 import TemplateSyntaxError, meta
+
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.variables import ADVICE, VARIABLE, as_typed, escaped
+lazy from mesos_actor.features.job_client.shell.admitting.env_files import read_env_files, read_short_text
+lazy from mesos_actor.isolation.pipeline.template_process import NAMES, environment
 
 _UNKNOWN = re.compile(r"\{\{ *(?:(?:port|host|service|copy)\b[^{}]{0,300}|[A-Za-z_][\w.-]*+ *)\}\}")
 _OF_A_SHELL = re.compile(r"\$[{(]?(?:PORT(\d+)|PORT_([A-Z0-9_]+)|(PORT|HOST|MESOS_ACTOR_INDEX))\b[})]?")
@@ -64,10 +63,6 @@ def _check_start_at(value: object) -> None:
 
 
 def _template(table: Any, where: str, hidden: Sequence[str]) -> Any:
-    from jinja2 import TemplateSyntaxError, meta
-
-    from mesos_actor.isolation.pipeline.template_process import NAMES, environment
-
     if not isinstance(table, dict):
         return table
     key = "text"

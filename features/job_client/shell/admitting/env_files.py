@@ -5,12 +5,12 @@ nothing, and pass over `$NAME` and single quotes. A shell and Docker Compose dif
 reference either has the one meaning that the file itself gives it, or is refused.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re
 from collections.abc import Iterable, Mapping
+
+lazy from dotenv.parser import parse_stream
 
 from mesos_actor.features.jobs.specs.fields import check_text
 from mesos_actor.protocol.errors import InvalidInput
@@ -43,8 +43,6 @@ def read_short_text(path: str, where: str) -> str:
 
 def read_env_files(paths: Iterable[str]) -> dict[str, str]:
     """Return the variables of the files. A later line overrides an earlier one. Raises InvalidInput."""
-    from dotenv.parser import parse_stream
-
     variables: dict[str, str] = {}
     chars_left = MAX_EXPANDED_CHARS
     for path in paths:

@@ -1,8 +1,6 @@
 """Moves the variables of a job's `env_file`, and the credentials in its `env`, out of its definition and into secrets.
 Reads the files anew for a rerun."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os
@@ -27,7 +25,7 @@ from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 
-Table = dict[str, Any]
+type Table = dict[str, Any]
 NOT_HIDDEN = "the values of env_file and credentials in `env` are not kept secret until an operator runs finish-upgrade"
 """The notice for a cluster whose masters could still go back to a release that would delete the secrets."""
 

@@ -4,13 +4,11 @@ So every host, restart, retry and rollback of that definition runs the same imag
 service's file a new version.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -28,9 +26,7 @@ from mesos_actor.protocol.validation.mounts import unmounted_paths
 from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity, tell
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.specs.services import ServiceSpec
+lazy from mesos_actor.features.jobs.specs.services import ServiceSpec
 
 POLL_S = 0.05
 """The interval at which the leader is polled for an image's digest."""
@@ -41,7 +37,7 @@ MAX_OPEN_LOOKUPS = 8
 SHORT_DIGEST_CHARS = len("sha256:") + 12
 """The length of an image's digest in messages."""
 
-Table = dict[str, Any]
+type Table = dict[str, Any]
 
 
 class ImagePins:

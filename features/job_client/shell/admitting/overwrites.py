@@ -4,8 +4,6 @@ Files are compared by device and inode, so links and other spellings count. The 
 and what the items, the `uris` and the words of the commands name. What a program opens by itself cannot be known.
 """
 
-from __future__ import annotations
-
 import contextlib
 import glob
 import os

@@ -3,8 +3,6 @@
 The cluster deletes them with the job. So a copy stays in the user's cache, from which `submit --again` takes it.
 """
 
-from __future__ import annotations
-
 import _locale
 import contextlib
 import os
@@ -21,6 +19,11 @@ from mesos_actor.features.job_client.shell_variables import is_search_path, look
 from mesos_actor.protocol import passed_variables
 from mesos_actor.protocol.passed_variables import SHELL, Shell
 from mesos_actor.runtime import own_process
+lazy from mesos_actor.features.job_client.shell.admitting.absolute_paths import (
+    path_in_shell,
+    spellings_of,
+    variables_into,
+)
 
 KEPT_S = 90 * 86_400
 """How long the copy of a shell stays at least, after its last job was submitted."""
@@ -58,12 +61,6 @@ def describe_shell(word: str, workdir: str, named: Collection[str], *, has_own_p
 
     shell = Shell(own_process.soft_limits())
     if workdir:
-        from mesos_actor.features.job_client.shell.admitting.absolute_paths import (
-            path_in_shell,
-            spellings_of,
-            variables_into,
-        )
-
         folders = sorted(path for path in spellings_of(workdir) if not _NOT_UTF8(path))
         unnamed = {name: value for name, value in variables.items() if name not in named}
         path = path_in_shell(workdir)
@@ -158,5 +155,5 @@ def recall(name: str) -> OwnShell | None:
     """Return what `remember` has kept under this name; None if this host lacks it."""
     try:
         return msgspec.json.decode((_cache() / name).read_bytes(), type=OwnShell) if name.isalnum() else None
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None

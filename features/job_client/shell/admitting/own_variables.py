@@ -1,7 +1,5 @@
 """Stores the user's variables as a secret of one batch: a typed command's, and those of `--env NAME`."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

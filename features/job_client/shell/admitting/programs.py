@@ -1,7 +1,5 @@
 """Job admission for the Python classes that run their own schedulers: `Commands`, `ClusterExecutor` and `Cluster`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -4,17 +4,13 @@ The master enforces them whatever a client does. Asking first turns a wait witho
 default into the job's definition, where people see it.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from mesos_actor.protocol.durations import exact_text
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.clients import TimeRequest
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.specs.jobs import BatchSpec
-    from mesos_actor.runtime.client import Client
+lazy from mesos_actor.features.jobs.specs.jobs import BatchSpec
+lazy from mesos_actor.runtime.client import Client
 
 
 async def ask_time_limit(client: Client, request: TimeRequest) -> int | None:

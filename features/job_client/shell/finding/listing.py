@@ -1,17 +1,13 @@
 """Selects the jobs of a list: live jobs, and then ended ones. A cron job's ended runs take one line."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mesos_actor.features.job_client.shell.finding.lookup import distinct, id_lists, is_rerun, read_ended_jobs
 from mesos_actor.features.jobs.selection import JobSelection
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, has_ended, kind_of, state_of
 from mesos_actor.runtime.client import Client
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 
 class JobList(NamedTuple):

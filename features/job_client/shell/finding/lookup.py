@@ -1,10 +1,8 @@
 """Finds jobs, live or ended, and reads their logs."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Literal, overload
+from typing import Any, Literal, overload
 
 import msgspec
 
@@ -17,13 +15,12 @@ from mesos_actor.protocol.messages.questions import MAX_PAGE, OperationResult, Q
 from mesos_actor.protocol.ownership import may_act_for
 from mesos_actor.runtime.client import Client, new_id, read_pages
 from mesos_actor.runtime.progress import activity, tell_once
-
-if TYPE_CHECKING:
-    from mesos_actor.features.jobs.hosting.submission import Submission
-    from mesos_actor.protocol.messages.jobs import ReadJob
-    from mesos_actor.protocol.rows.jobs import ForgottenJobs, Interruptions, JobRow, PastJob
-    from mesos_actor.protocol.rows.tasks import PastTask
-
+lazy from mesos_actor.features.jobs.hosting.log import JobLog
+lazy from mesos_actor.features.jobs.hosting.submission import SUBMISSION, Submission, read_state
+lazy from mesos_actor.protocol.messages.jobs import JobPage, ReadJob
+lazy from mesos_actor.protocol.rows.jobs import ForgottenJobs, Interruptions, JobRow, PastJob
+lazy from mesos_actor.protocol.rows.tasks import PastTask
+lazy from mesos_actor.protocol.suggestions import command
 
 MAX_IDS = 99
 """The most ids of tasks or jobs in one query to the history."""
@@ -137,8 +134,6 @@ async def latest_run(client: Client, job: JobRow) -> JobRow:
     if kind_of(job) != "cron":
         return job
     if not (runs := await runs_of(client, job, most=1)):
-        from mesos_actor.protocol.suggestions import command
-
         raise NotFound(f"{label(job)} has not run yet; to run it now: {command('cron', 'trigger', job['number'])}")
     if AGAIN_LABEL in runs[-1]["labels"]:  # a rerun does not make an old run the latest
         runs = [run for run in await runs_of(client, job) if AGAIN_LABEL not in run["labels"]] or runs
@@ -210,10 +205,6 @@ def is_rerun(later: JobRow, earlier: JobRow, owner: Principal | None = None) -> 
 
 async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[str, bytes]]:
     """Return a job's submission and its scheduler's records. Raises InvalidInput, Unavailable."""
-    from mesos_actor.features.jobs.hosting.log import JobLog
-    from mesos_actor.features.jobs.hosting.submission import SUBMISSION, read_state
-    from mesos_actor.protocol.messages.jobs import JobPage, ReadJob
-
     log = JobLog()
     page = JobPage((), 0, has_more=True)
     while page.has_more:
@@ -225,8 +216,6 @@ async def read_log(client: Client, framework_id: str) -> tuple[Submission, dict[
         log.replay(page.chunks)
 
     if not log.state.get(SUBMISSION):
-        from mesos_actor.protocol.suggestions import command
-
         number = id_number(framework_id)
         raise NotFound(
             f"the cluster has not kept the definition of job {number}; for its tasks: {command('tasks', number)}"

@@ -10,11 +10,9 @@ Nothing is guessed, since `wait train && deploy` must not act on `train-small`. 
 refused, as `12` is if another job has that name. A colleague's choice of names cannot block the asker's own jobs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+lazy import difflib
 
 from mesos_actor.features.job_client.shell.finding.lookup import (
     attempts_of,
@@ -41,12 +39,9 @@ from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.hosts import HostRow
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_CHOICES = 8
 """How many candidates an error lists."""
@@ -228,8 +223,6 @@ async def _recent_jobs(client: Client) -> list[JobRow]:
 
 
 async def _not_found(client: Client, word: str, what: str) -> NotFound:
-    import difflib
-
     job_word = word.partition(".")[0]
     number = int(job_word) if job_word.isdecimal() else id_number(job_word)
     is_numbered = job_word.isdecimal() or _JOB_ID.fullmatch(job_word)

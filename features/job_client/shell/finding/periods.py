@@ -1,10 +1,7 @@
 """Finds the tasks that a job has run during a period: in replaced instances, in reruns, and in a cron job's runs."""
 
-from __future__ import annotations
-
 import contextlib
 import math
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.job_client.shell.finding.lookup import (
     attempts_of,
@@ -19,10 +16,8 @@ from mesos_actor.features.jobs.summary import CRON_LABEL, has_ended, kind_of
 from mesos_actor.protocol.errors import NotFound
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.moments import Period
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 async def in_all_runs(client: Client, target: JobTarget, job_word: str) -> JobTarget:

@@ -1,13 +1,11 @@
 """Fetches what the report of a job is built from: records, sums, and the last lines of failed tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -38,10 +36,10 @@ from mesos_actor.runtime.chosen_cluster import on_cluster, variables_text
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import SandboxClient
 from mesos_actor.runtime.clients.direct_output import OutputElsewhere, read_direct
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.features.job_client.shell.job_requests import instruct
+lazy from mesos_actor.protocol.instructions import Show
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 LAG_S = 3.0
 """The time after a job's end during which the history may still lack its last tasks."""
@@ -113,12 +111,9 @@ async def _read_service_command(client: Client, job: JobRow) -> str:
     other jobs, and if the scheduler does not tell."""
     if submitted_kind(job) != "service" or job["state"] != "active":
         return ""
-    from mesos_actor.features.job_client.shell.job_requests import instruct
-    from mesos_actor.protocol.instructions import Show
-
     try:
         spec = msgspec.json.decode(await instruct(client, job["framework_id"], Show(brief=True)))["spec"]
-    except (InvalidInput, Unavailable):
+    except InvalidInput, Unavailable:
         return ""
     return spec.get("shell") or shlex.join(spec.get("command", ()))
 

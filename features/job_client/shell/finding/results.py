@@ -1,8 +1,6 @@
 """Finds the task that has the results of each instance of a job, and the instances that have no such task."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mesos_actor.actors.master_parts.problems.problem import named
 from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, latest_run, without_skipped
@@ -13,9 +11,7 @@ from mesos_actor.features.jobs.summary import AGAIN_LABEL, instance_of, kind_of,
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_NAMED = 5
 """The most instances that a message about missing results names."""

@@ -1,9 +1,7 @@
 """The tasks of a job, from the leader and from the history. A batch has the tasks of all its reruns."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, label, latest_run, read_history
 from mesos_actor.features.jobs.summary import instance_of, kind_of, state_of
@@ -12,12 +10,11 @@ from mesos_actor.protocol.ids import Address, AgentId, ContainerId, is_sidecar
 from mesos_actor.protocol.messages.history import REQUEUED
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.runtime.client import Client
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import Amounts
-    from mesos_actor.protocol.rows.hosts import HostRow
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import PastTask, TaskRow
+lazy from mesos_actor.protocol.rows import Amounts
+lazy from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import PastTask, TaskRow
+lazy from mesos_actor.protocol.suggestions import command
 
 
 class JobTarget(NamedTuple):
@@ -158,8 +155,6 @@ async def chosen_tasks(client: Client, target: JobTarget, must_run: bool = False
     found = list(filter(is_live, tasks)) if must_run else tasks
     if found:
         return found
-
-    from mesos_actor.protocol.suggestions import command
 
     job = target.job
     if target.part and tasks:

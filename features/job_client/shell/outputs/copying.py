@@ -5,8 +5,6 @@ the next: a large file takes many requests, and small files share one. A file th
 is listed and copied again.
 """
 
-from __future__ import annotations
-
 import errno
 import functools
 import os

@@ -3,8 +3,6 @@
 This is only a cache, in the user's home. Without it, a file is compared with the one in the cluster.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os
@@ -44,7 +42,7 @@ class Deliveries:
         """Whether `path` is what was delivered from `origin`."""
         try:
             return self.knows(origin) and _fingerprint(path) in self._known[short_digest(origin)]
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     def record(self, origin: str, path: Path) -> None:

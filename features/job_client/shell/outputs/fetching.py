@@ -1,14 +1,12 @@
 """The one fetcher of `run` and `wait`, which puts a task's output files where its user has asked for them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 from unicodedata import normalize
 
 from mesos_actor.features.job_client.shell.finding.tasks import read_hosts
@@ -28,9 +26,7 @@ from mesos_actor.runtime.clients.agent_client import ResultLost, SandboxClient
 from mesos_actor.runtime.clients.read_ahead import fan_out_reads
 from mesos_actor.runtime.fan_out import TASKS_AT_ONCE, await_turn
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
+lazy from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 
 class AttemptOutput(NamedTuple):

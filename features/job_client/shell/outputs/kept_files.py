@@ -1,10 +1,7 @@
 """Asks the hosts of ended tasks how long they keep the tasks' files, and which files are gone."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.job_client.shell.finding.tasks import read_hosts
 from mesos_actor.features.jobs.batch.attempts import may_have_written
@@ -17,10 +14,8 @@ from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.removal_text import removal_cause
 from mesos_actor.runtime.fan_out import fan_out
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.explanations import KeptFiles
-    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
+lazy from mesos_actor.protocol.rows.explanations import KeptFiles
+lazy from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 PATIENCE_S = 3.0
 """How long a command waits for a host whose answer it can do without."""

@@ -1,11 +1,9 @@
 """Reads the output of a task, or of all tasks of a job, straight from their hosts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from mesos_actor.actors.file_cursor import dropped_text, truncated_text
@@ -36,10 +34,7 @@ from mesos_actor.runtime.clients.read_ahead import fan_out_reads
 from mesos_actor.runtime.fan_out import await_turn
 from mesos_actor.runtime.moments import Period
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_READING = 200
 """The most files whose earlier output is requested at once. Any number of files can wait for more."""

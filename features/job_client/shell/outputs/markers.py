@@ -8,14 +8,11 @@ The patterns come back from the cluster, in a label of the batch. So `wait` writ
 names, or whose marker this user has made for this batch.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -36,10 +33,7 @@ from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 BATCH_FILE = "batch"
 """The file in a marker that holds the batch's id and, in a second line, the items that are too many for a label. Tasks
@@ -69,7 +63,7 @@ def submit_batch(spec: BatchSpec, submission: Submission, send: Callable[[Submis
             marker.chmod(marker.parent.stat().st_mode)  # who may write a file may leave its receipt
         try:
             framework_id = send(marked)
-        except (Unavailable, KeyboardInterrupt):
+        except Unavailable, KeyboardInterrupt:
             undo.pop_all()  # the job may exist; see `claim_markers`
             raise
         undo.pop_all()

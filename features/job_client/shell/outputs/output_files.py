@@ -6,15 +6,13 @@ A file counts as a task's result only if it is the very file that the task's rec
 fetched from the task (deliveries.py). Its name and its age prove nothing: another job may have left it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, NamedTuple, cast
+from typing import NamedTuple, cast
 
 import msgspec
 
@@ -67,11 +65,8 @@ from mesos_actor.runtime.clients.direct_output import is_output_of
 from mesos_actor.runtime.clients.read_ahead import fan_out_reads
 from mesos_actor.runtime.fan_out import TASKS_AT_ONCE, await_turn
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-    from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
-
+lazy from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.tasks import LocatedTask, TaskRow
 
 FORGOTTEN = "its task has finished, but the cluster no longer has that task or its files, as after a restore"
 """The reason for a missing output file whose finished task the cluster no longer has."""

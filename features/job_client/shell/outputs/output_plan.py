@@ -1,11 +1,9 @@
 """The output plan of a batch: the name patterns of its output files, as a label of the batch stores them."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -23,9 +21,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
 from mesos_actor.runtime.client import new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 MARKER = re.compile(re.escape(PREFIX) + "[0-9a-z-]{1,64}")
 """The pattern of a marker directory's name. No fetched folder has such a name, so a task cannot deliver the marker that

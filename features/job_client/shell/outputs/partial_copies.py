@@ -7,8 +7,6 @@ A folder has its name from the start. So `wait`, which must not take half a fold
 `.mesos-actor-KEY.incomplete` beside the folder until the folder is whole.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib
@@ -27,7 +25,7 @@ PREFIX = ".mesos-actor-"
 """The reserved prefix of the hidden files that a copy makes."""
 PACK_IT = "to get it all the same, let the task pack it with tar"
 """The advice for a file from the cluster whose name is refused."""
-PutInPlace = Callable[[Path, Path], object]
+type PutInPlace = Callable[[Path, Path], object]
 """A function that gives a complete copy its name, like `os.replace`. Raises OSError."""
 _ZEROS = bytes(4096)
 """The smallest hole: one block of the usual file systems."""
@@ -162,7 +160,7 @@ class Journal:
             try:
                 file = undo.enter_context(os.fdopen(os.open(path, _FLAGS | exclusive, 0o600), "r+b", buffering=0))
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except (FileExistsError, BlockingIOError):
+            except FileExistsError, BlockingIOError:
                 return
             except OSError:  # as on a file system without locks; if nothing can be written, the copy will say so
                 path.unlink(missing_ok=True)

@@ -1,7 +1,5 @@
 """Copies a file from the newest attempt of each instance of a job."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

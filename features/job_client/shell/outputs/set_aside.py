@@ -6,8 +6,6 @@ has the result's content already is left alone, so that an old result, which a f
 not look new to `make`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import filecmp
 import fnmatch

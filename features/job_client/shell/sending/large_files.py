@@ -1,7 +1,5 @@
 """Uploads the large files among a job's `uris` to the masters, which store them as they store a workdir."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

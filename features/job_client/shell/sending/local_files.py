@@ -4,14 +4,14 @@ A relative path in `uris` names a local file; an absolute path names a file on t
 part of the task. A larger one is only named here, and `workdirs` sends it to the masters.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+lazy import hashlib
+lazy import tempfile
 
 from mesos_actor.features.job_client.shell.admitting.configuration import with_configuration
 from mesos_actor.features.jobs.specs.fields import check_text
@@ -19,6 +19,10 @@ from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec, with_def
 from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.progress import tell
+lazy from mesos_actor.features.job_client.shell.admitting.overwrites import refuse_overwritten_inputs
+lazy from mesos_actor.features.job_client.shell.sending.requirements import PYLOCK, names_file, requirements_of
+lazy from mesos_actor.features.job_client.shell.sending.sent_files import SentFile
+lazy from mesos_actor.features.jobs.specs.workers import worker_specs
 
 MAX_INLINE_BYTES = 256 << 10
 """The largest local file that becomes a part of the task."""
@@ -71,12 +75,8 @@ def checked_batch(data: Any, written: Any, job_file: str = "") -> BatchSpec:
     spec = batch_spec(data)
     spec.check_names()
     if spec.service:
-        from mesos_actor.features.jobs.specs.workers import worker_specs
-
         worker_specs(spec)
     if spec.saves_output:
-        from mesos_actor.features.job_client.shell.admitting.overwrites import refuse_overwritten_inputs
-
         refuse_overwritten_inputs(spec, written, job_file)
     return spec
 
@@ -168,8 +168,6 @@ def _carried(uris: list[str], items: list[dict[str, str]], keeps_times: bool) ->
 
 def _carried_packages(packages: list[str], files: list[Any], workdir: str = "") -> dict[str, Any]:
     """Return the keys that hold `packages` as one file, if they name local files."""
-    from mesos_actor.features.job_client.shell.sending.requirements import PYLOCK, names_file, requirements_of
-
     sent = [file.get("name") for file in files if isinstance(file, dict)]
     if "same" in packages or not any(
         names_file(package) and _is_local(package) and package not in sent for package in packages
@@ -200,8 +198,6 @@ def _name(path: str) -> str:
 
 def _packed(path: str, keeps_times: bool = True) -> dict[str, Any]:
     """Pack a file, or a directory as an archive. Tells the user how that archive differs from the directory."""
-    from mesos_actor.features.job_client.shell.sending.sent_files import SentFile
-
     check_text(path, "uris")
     if path.endswith("#extract"):
         return _packed(path.removesuffix("#extract"), keeps_times) | {"extract": True}
@@ -224,8 +220,6 @@ def _packed_with_source(uri: str, keeps_times: bool) -> dict[str, Any]:
 
 def has_changed(file: Mapping[str, Any], sources: list[str], folder: Path) -> bool:
     """Whether `folder` has another version of a file that was sent earlier. Raises InvalidInput."""
-    from mesos_actor.features.job_client.shell.sending.requirements import names_file
-
     paths = [path for path in map(Path, sources) if path.resolve().is_relative_to(folder.resolve())]
     if _BUNDLE_NAME.fullmatch(file["name"]):
         if any(names_file(path.name) and path.exists() for path in paths):
@@ -237,11 +231,6 @@ def has_changed(file: Mapping[str, Any], sources: list[str], folder: Path) -> bo
 
 
 def _has_other_content(path: Path, file: Mapping[str, Any]) -> bool:
-    import hashlib
-    import tempfile
-
-    from mesos_actor.features.job_client.shell.sending.sent_files import SentFile
-
     digest = _packed(str(path)).get("sha256")
     if digest is None:
         with tempfile.TemporaryFile() as packed:
@@ -257,8 +246,6 @@ def inline_keys(data: bytes) -> dict[str, str]:
 
 
 def _sha256(data: bytes) -> str:
-    import hashlib  # it loads OpenSSL, which most commands do not need
-
     return hashlib.sha256(data).hexdigest()
 
 

@@ -4,8 +4,6 @@ An index's address may hold a password. So the settings are read with the rights
 variables: a command line is visible to all users. The scripts load this file alone, so it imports nothing of ours.
 """
 
-from __future__ import annotations
-
 import configparser
 import os
 import re
@@ -68,7 +66,7 @@ def read_pip_settings() -> dict[str, str]:
     for file in files if named != os.devnull else ():
         try:
             parser.read(file)
-        except (configparser.Error, UnicodeError):  # the error would quote the line, with any password
+        except configparser.Error, UnicodeError:  # the error would quote the line, with any password
             raise OSError(f"{file} is malformed; `pip config list` shows where") from None
 
     pairs = [pair for section in ("global", "install") if section in parser for pair in parser.items(section)]

@@ -7,24 +7,26 @@ A project travels in two parts. uv exports its dependencies as a pylock.toml, fr
 for many tasks. The project's **own packages** are in the workdir, and each task installs those for itself.
 """
 
-from __future__ import annotations
-
 # Each task with packages imports this, and few need more than a list of names.
-__lazy_modules__ = ["contextlib", "subprocess", "mesos_actor.features.job_client.shell.sending.mirrors"]
 
-import contextlib
 import fcntl
 import os
 import re
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
+lazy import contextlib
+lazy import subprocess
+lazy import tomllib
+lazy from importlib.metadata import distributions
 
-from mesos_actor.features.job_client.shell.sending.mirrors import find_mirror, hide_passwords
+lazy import tomli_w
+
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.user_text import MAX_FILE_BYTES, read_text
+lazy from mesos_actor.features.job_client.shell.sending.mirrors import find_mirror, hide_passwords
+lazy from mesos_actor.runtime.toml_text import parse_toml
 
 PYLOCK = "# pylock.toml\n"
 """The first line that marks a text of requirements as a pylock.toml."""
@@ -121,8 +123,6 @@ def _read_lines(lines: list[str], selection: list[str]) -> Requirements:
 
 def _installed() -> list[str]:
     """Return a pin for each package that this interpreter has from an index."""
-    from importlib.metadata import distributions
-
     found = {
         distribution.name: distribution
         for distribution in reversed(list(distributions()))
@@ -176,10 +176,6 @@ def _pinned_python(path: Path) -> str:
 
 def _read_pylock(text: str, path: Path) -> Requirements:
     """Split the pylock.toml that stands for the file `path` into dependencies and own packages."""
-    import tomli_w
-
-    from mesos_actor.runtime.toml_text import parse_toml
-
     lock = parse_toml(text)
     if "lock-version" not in lock:
         raise ValueError(f"{path} is no lock file of a known kind")
@@ -202,10 +198,6 @@ def _read_pylock(text: str, path: Path) -> Requirements:
 def split_off_pypi(pylock: str) -> tuple[str, str]:
     """Return a pylock.toml without its packages from PyPI, and a requirements file with their versions and hashes. A
     lock has the addresses of its files, so uv would ask no mirror for them."""
-    import tomllib
-
-    import tomli_w
-
     lock = tomllib.loads(pylock)
     public = [package for package in lock["packages"] if package.get("index", "").startswith("https://pypi.org/")]
     lock["packages"] = [package for package in lock["packages"] if package not in public]

@@ -1,7 +1,5 @@
 """Packs one local file or folder of a job's `uris`."""
 
-from __future__ import annotations
-
 import io
 import os
 import stat

@@ -1,7 +1,5 @@
 """Sends the folders that a job names as `workdir`, and puts their archives' names into its definition."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 
@@ -12,13 +10,18 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.validation.workdirs import MAX_WORKDIRS_PER_JOB, WorkdirName
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
+lazy from mesos_actor.features.job_client.shell.admitting.absolute_paths import refuse_paths_into_workdirs
+lazy from mesos_actor.features.job_client.shell.sending.large_files import with_sent_files
+lazy from mesos_actor.features.results.shell.git_view import read_commit
+lazy from mesos_actor.features.results.shell.packing import Folder
+lazy from mesos_actor.features.results.shell.sending import claim_workdir, send_folder
 
 MAX_FOLDERS = MAX_WORKDIRS_PER_JOB // 2
 """The most folders that one definition may name as `workdir`. A service that is being updated needs those of two
 versions.
 """
 
-Table = dict[str, Any]
+type Table = dict[str, Any]
 
 
 def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: bool = False) -> Table:
@@ -30,15 +33,9 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
         )
 
     if any(stored_files_in(job)):
-        from mesos_actor.features.job_client.shell.sending.large_files import with_sent_files
-
         job = with_sent_files(cluster, role, job, MAX_FOLDERS - len(paths), dry_run=dry_run)
     if not paths:
         return job
-
-    from mesos_actor.features.job_client.shell.admitting.absolute_paths import refuse_paths_into_workdirs
-    from mesos_actor.features.results.shell.packing import Folder
-    from mesos_actor.features.results.shell.sending import claim_workdir, send_folder
 
     folders = {path: Folder(path, keeps_times=sends_times(job)) for path in paths if not WorkdirName.parse(path)}
     try:
@@ -58,8 +55,6 @@ def with_sent_workdirs(cluster: Connection, role: str, job: Table, *, dry_run: b
 def commit_labels(job: Table, earlier_commit: str = "") -> dict[str, str]:
     """Return the label with the git commit of a job's folders, if they agree on one. `job` names the folders as its
     user does, and those that were sent before are of `earlier_commit`."""
-    from mesos_actor.features.results.shell.git_view import read_commit
-
     commits = {earlier_commit if WorkdirName.parse(path) else read_commit(path) for path in set(workdirs_in(job))}
     if "" in commits or len({commit.partition("+")[0] for commit in commits}) != 1:
         return {}

@@ -8,11 +8,9 @@ Each definition is a step (steps.py), and all kinds take one sequence:
 4. Plan, in a dry run; or else change and wait, file by file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mesos_actor.features.job_client.file_kinds import FileKind, kind_of_file
 from mesos_actor.features.job_client.shell import jobs
@@ -25,9 +23,12 @@ from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 from mesos_actor.runtime.user_text import name_of, read_argument
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import Applied
+lazy from mesos_actor.features.job_client.shell.submitting.batch_step import BatchStep
+lazy from mesos_actor.features.job_client.shell.submitting.cluster_files import PoolStep, TeamsStep
+lazy from mesos_actor.features.job_client.shell.submitting.cron_jobs import CronStep
+lazy from mesos_actor.features.job_client.shell.submitting.pruning import find_removals
+lazy from mesos_actor.features.job_client.shell.submitting.services import service_steps
+lazy from mesos_actor.protocol.rows.jobs import Applied
 
 SUFFIXES = (".toml", ".json")
 """The endings of the names of a folder's job files."""
@@ -104,8 +105,6 @@ def deploy(cluster: Connection, deployment: Deployment, options: Options) -> Ite
         _refuse_other_environments(deployment, files, survey, options.role)
     removals: list[Step] = []
     if options.prune:
-        from mesos_actor.features.job_client.shell.submitting.pruning import find_removals
-
         removals = find_removals(cluster, survey, steps, options.role, force=options.force)
 
     survey.read_states([step.job for step in steps if step.job is not None])
@@ -148,24 +147,14 @@ def _read_steps(cluster: Connection, source: JobFile, deployment: Deployment, op
     # A short command's time is that of its imports, so only the code for this kind is loaded.
     match kind:
         case FileKind.SERVICE:
-            from mesos_actor.features.job_client.shell.submitting.services import service_steps
-
             return service_steps(cluster, source, options.role)
         case FileKind.BATCH:
-            from mesos_actor.features.job_client.shell.submitting.batch_step import BatchStep
-
             return [BatchStep(cluster, source, options.role, is_in_folder=deployment.is_folder)]
         case FileKind.CRON_JOB:
-            from mesos_actor.features.job_client.shell.submitting.cron_jobs import CronStep
-
             return [CronStep(cluster, source, options.role)]
         case FileKind.POOL:
-            from mesos_actor.features.job_client.shell.submitting.cluster_files import PoolStep
-
             return [PoolStep(cluster, source)]
         case FileKind.TEAMS:
-            from mesos_actor.features.job_client.shell.submitting.cluster_files import TeamsStep
-
             return [TeamsStep(cluster, source, force=options.force)]
 
 

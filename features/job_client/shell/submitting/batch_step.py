@@ -1,10 +1,7 @@
 """The step of `apply` for a batch, which is never changed: each deployment starts a new one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.job_client.shell.submitting.batches import draft_of_source, start_batch
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
@@ -15,9 +12,8 @@ from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import activity, tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import Applied, JobRow
+lazy from mesos_actor.features.job_client.shell.waiting import first_look, wait_for_jobs, when_over
+lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
 class BatchStep(Step):
@@ -76,8 +72,6 @@ class BatchStep(Step):
         return True
 
     def _await_end(self, framework_id: str) -> JobRow:
-        from mesos_actor.features.job_client.shell.waiting import first_look, wait_for_jobs, when_over
-
         with activity(f"waiting for the batch {self.name} ({id_number(framework_id)})"):
             job = self.cluster.ask(partial(when_over, framework_id=framework_id, limit_s=0))
             [end] = wait_for_jobs(self.cluster, [self.cluster.ask(partial(first_look, job=job))])

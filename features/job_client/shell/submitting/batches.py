@@ -3,11 +3,9 @@
 A short command's time is that of its imports, so what only some batches need is imported where it is used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -29,13 +27,18 @@ from mesos_actor.protocol.passed_variables import left_at_home_note
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell
-    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
-    from mesos_actor.features.jobs.batch.records import Leftover
-    from mesos_actor.protocol.rows.jobs import Applied, JobRow
-
+lazy from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell
+lazy from mesos_actor.features.job_client.shell.admitting.own_variables import labels_of
+lazy from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, without_skipped
+lazy from mesos_actor.features.job_client.shell.finding.names import find_job
+lazy from mesos_actor.features.job_client.shell.outputs.markers import submit_batch, tell_of_replaced_logs
+lazy from mesos_actor.features.job_client.shell.submitting.cron_jobs import admit_rerun, hand_over_rerun
+lazy from mesos_actor.features.job_client.shell.submitting.cron_reruns import rerun_by_cron_job
+lazy from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+lazy from mesos_actor.features.jobs.batch.records import LEFTOVERS, Leftover
+lazy from mesos_actor.features.jobs.specs.cron import cron_spec
+lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
+lazy from mesos_actor.runtime.moments import unix_time_s
 
 REQUEST_LABEL = "mesos-actor/request"
 """The label with a random token, by which the submitter of a rerun distinguishes that rerun from a simultaneous one."""
@@ -90,8 +93,6 @@ def with_conditions(cluster: Connection, draft: Draft, conditions: Conditions) -
     if conditions.hold:
         keys["hold"] = True
     if conditions.start_at:
-        from mesos_actor.runtime.moments import unix_time_s
-
         keys["start_at"] = unix_time_s(conditions.start_at, "--start-at")
     if conditions.nice is not None:
         keys["nice"] = conditions.nice
@@ -114,9 +115,6 @@ def _with_id(cluster: Connection, after: str) -> str:
 
 def _newest_id(cluster: Connection, word: str) -> str:
     """Return the id of a job's newest attempt, whose outcome is that of the whole job."""
-    from mesos_actor.features.job_client.shell.finding.lookup import attempts_of, without_skipped
-    from mesos_actor.features.job_client.shell.finding.names import find_job
-
     job = cluster.ask(partial(find_job, word=word))
     return without_skipped(cluster.ask(partial(attempts_of, job=job)))[-1]["framework_id"]
 
@@ -127,8 +125,6 @@ def draft_of_source(cluster: Connection, source: JobFile, role: str, *, is_rerun
     with source.located():
         data = source.data
         if is_rerun and isinstance(data, dict) and "schedule" in data:
-            from mesos_actor.features.jobs.specs.cron import cron_spec
-
             data = cron_spec(data).batch_keys
         spec = checked_batch(data, source.written, str(source.path))
         ids = _ids_for_numbers(cluster, spec)
@@ -175,8 +171,6 @@ def start_batch(cluster: Connection, draft: Draft, passed: Sequence[str] = (), *
         Submission("batch", data).message("dry-run", NewBatch(spec))  # refuses a batch that is too large
         lines, can_start = advice.preview(cluster, spec, draft.by_options)
         if draft.shell:
-            from mesos_actor.features.job_client.shell.admitting.own_variables import labels_of
-
             lines += filter(None, [left_at_home_note(labels_of(passed, draft.shell))])
         return {"kind": "batch", "name": spec.name, "change": "planned", "lines": lines, "can_start": can_start}
 
@@ -201,23 +195,16 @@ def _submit(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Subm
 
     if not spec.saves_output:
         return send(submission)
-    from mesos_actor.features.job_client.shell.outputs.markers import submit_batch, tell_of_replaced_logs
-
     if not draft.predecessor:  # a rerun is meant to replace the output of the failed attempts
         tell_of_replaced_logs(spec)
     return submit_batch(spec, submission, send)
 
 
 def _rerun_records(draft: Draft) -> dict[str, bytes]:
-    from mesos_actor.features.jobs.batch.records import LEFTOVERS
-
     return {LEFTOVERS: msgspec.json.encode(draft.leftovers), **draft.checkpoints, **draft.folders}
 
 
 def _submit_by_cron_job(cluster: Connection, draft: Draft) -> str:
-    from mesos_actor.features.job_client.shell.submitting.cron_jobs import admit_rerun
-    from mesos_actor.features.job_client.shell.submitting.cron_reruns import rerun_by_cron_job
-
     assert draft.cron_run is not None and draft.stored is not None
     admit_rerun(cluster, draft.cron_run)
     return rerun_by_cron_job(
@@ -226,9 +213,6 @@ def _submit_by_cron_job(cluster: Connection, draft: Draft) -> str:
 
 
 def _submit_rerun(cluster: Connection, draft: Draft, spec: BatchSpec, submission: Submission) -> str:
-    from mesos_actor.features.job_client.shell.finding.lookup import attempts_of
-    from mesos_actor.features.job_client.shell.submitting.cron_jobs import admit_rerun, hand_over_rerun
-
     labels = submission.labels | {AGAIN_LABEL: draft.predecessor, REQUEST_LABEL: new_id()}
     if draft.cron_run and admit_rerun(cluster, draft.cron_run):
         labels[CRON_LABEL] = draft.cron_run["labels"][CRON_LABEL]

@@ -1,25 +1,22 @@
 """The steps of `apply` for an operator's files: a pool, and the teams."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.job_client.shell.submitting.steps import Step
 from mesos_actor.features.jobs.specs.differences import difference_lines, differences
 from mesos_actor.protocol.messages.hosts import ApplyPool, Pool
 from mesos_actor.runtime.connection import Connection, new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import Applied
+lazy from mesos_actor.features.job_client.shell.orphans import find_orphans
+lazy from mesos_actor.features.pools.spec import read_pool
+lazy from mesos_actor.features.teams.shell.teams import apply_teams
+lazy from mesos_actor.features.teams.team_file import read_teams
+lazy from mesos_actor.protocol.rows.jobs import Applied
 
 
 def read_pool_file(source: JobFile) -> Pool:
     """Return the pool in a file. Raises InvalidInput, with the line."""
-    from mesos_actor.features.pools.spec import read_pool
-
     with source.located():
         return read_pool(source.written)
 
@@ -71,8 +68,6 @@ class TeamsStep(Step):
     kind = "teams"
 
     def __init__(self, cluster: Connection, source: JobFile, *, force: bool) -> None:
-        from mesos_actor.features.teams.team_file import read_teams
-
         super().__init__(cluster, "")
         with source.located():
             self._teams = read_teams(source.written)
@@ -86,7 +81,4 @@ class TeamsStep(Step):
         return self._apply(dry_run=False)
 
     def _apply(self, *, dry_run: bool) -> Iterator[Applied]:
-        from mesos_actor.features.job_client.shell.orphans import find_orphans
-        from mesos_actor.features.teams.shell.teams import apply_teams
-
         return apply_teams(self.cluster, self._teams, self._file_name, find_orphans, dry_run=dry_run, force=self._force)

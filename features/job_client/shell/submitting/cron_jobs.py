@@ -1,10 +1,7 @@
 """The step of `apply` for a cron job, and the admission of its runs' reruns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -26,11 +23,9 @@ from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.jobs import Applied, JobRow
+lazy from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
 class CronStep(Step):

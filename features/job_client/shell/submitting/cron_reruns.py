@@ -4,12 +4,10 @@ Such a rerun has the cron job's stored definition and its owner. So it is an att
 it, and nobody's definition runs with the asker's rights.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.admitting.cluster_release import has_release
@@ -22,11 +20,9 @@ from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-
-Table = dict[str, Any]
+type Table = dict[str, Any]
 POLL_INTERVAL_S = 0.05
 """The pause before the cron job is asked again for the batch of a rerun."""
 

@@ -1,9 +1,7 @@
 """Reads a job's definition back from the cluster, as a file that `apply` takes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -23,9 +21,7 @@ from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 
 def read_definition(cluster: Connection, job: JobRow) -> bytes:

@@ -4,8 +4,6 @@ The file is parsed first, so no value can add a key. A value stays text: the clu
 and it gets into a shell's line only if the shell would read it as one plain word.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import shlex
@@ -20,7 +18,7 @@ from mesos_actor.protocol.resources.text import shown
 _VARIABLE = re.compile(r"\{\{ *var\.([\w-]+) *(?:\| *(\w+) *)?\}\}")
 _NUMBER_TYPES: dict[str, Callable[[str], float]] = {"int": int, "float": float}
 
-Escape = Callable[[str], str]
+type Escape = Callable[[str], str]
 
 
 class FileVariables:

@@ -3,8 +3,6 @@
 An error of a spec begins with its key, such as `task[1] (reduce).after: `. `JobFile.located` finds that key's line.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib
@@ -13,7 +11,7 @@ from contextlib import contextmanager, suppress
 from functools import reduce
 from operator import getitem
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
 from mesos_actor.protocol.errors import InvalidInput
@@ -21,9 +19,7 @@ from mesos_actor.protocol.input_limits import check_nesting
 from mesos_actor.protocol.resources.text import shown
 from mesos_actor.runtime.toml_text import explain_lookalike, parse_toml
 from mesos_actor.runtime.user_text import name_of, read_argument
-
-if TYPE_CHECKING:
-    from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
+lazy from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 
 
 class JobFile:

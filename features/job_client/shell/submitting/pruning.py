@@ -1,9 +1,6 @@
 """`apply --prune`: removes the services and cron jobs of a role that a folder no longer names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.submitting.rollouts import wait_until_removed
@@ -14,9 +11,7 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.jobs import PARENT_LABEL
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.runtime.connection import Connection, new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import Applied, JobRow
+lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
 def find_removals(cluster: Connection, survey: Survey, steps: Sequence[Step], role: str, *, force: bool) -> list[Step]:

@@ -8,13 +8,11 @@ A rerun has the rights of whoever submits it, and names files on that user's mac
 definitions that the same user has submitted. The run of a cron job is the exception: see `cron_reruns`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -64,11 +62,9 @@ from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.validation.workdirs import WorkdirName
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
-
-Table = dict[str, Any]
+type Table = dict[str, Any]
 INNER_TABLES = ("init", "sidecar")
 """The keys of a group whose tables can carry files of their own."""
 SETTINGS = frozenset(CHANGEABLE_KEYS) - {"workdir"}

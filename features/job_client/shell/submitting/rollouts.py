@@ -1,13 +1,11 @@
 """Finds and instructs a service, waits for its update, and says why an update does not go on."""
 
-from __future__ import annotations
-
 import json
 import math
 import time
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.finding.names import find_live_job
@@ -22,9 +20,7 @@ from mesos_actor.protocol.suggestions import command, service_word, task_words
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import activity, tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.jobs import JobRow
+lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 LOOK_AGAIN_S = 0.5
 """The polling interval for a scheduler that holds no question: one of 0.7, or one that is away or busy."""

@@ -2,8 +2,6 @@
 them.
 """
 
-from __future__ import annotations
-
 import graphlib
 import re
 from collections.abc import Iterator

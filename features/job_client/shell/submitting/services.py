@@ -1,9 +1,7 @@
 """The step of `apply` for a service: creates or changes it, and replaces its instances with outdated secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -31,11 +29,9 @@ from mesos_actor.protocol.passed_variables import is_passed
 from mesos_actor.protocol.validation.mounts import missing_volume_error
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.jobs import Applied, JobRow
+lazy from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
 def service_steps(cluster: Connection, source: JobFile, role: str) -> list[ServiceStep]:

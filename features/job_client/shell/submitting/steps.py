@@ -3,13 +3,11 @@
 See applying.py for the sequence in which the steps' methods are called.
 """
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ClassVar, Literal
+from typing import Any, ClassVar, Literal
 
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.jobs.summary import kind_of, submitted_kind
@@ -17,10 +15,8 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.variables import services_in_variables
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
-    from mesos_actor.protocol.rows.jobs import Applied, JobRow
+lazy from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 FRESH_S = 60.0
 """How long a step relies on its admission. The masters drop the folders and secrets that no job claims, so a step that

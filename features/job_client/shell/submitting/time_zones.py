@@ -1,7 +1,5 @@
 """Chooses the time zone of a cron job whose file names none."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Writes the mails that Slurm would give its MailProg: a subject and variables, with an empty body."""
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

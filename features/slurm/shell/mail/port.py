@@ -1,7 +1,5 @@
 """The `mail` port of a master. Each SendMail gets a process of `letters`, whose mails go to the outbox."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ for each new name, and an exec session copies the bytes.
 A keeper's socket stays in the folder until `srun` closes the link, so that its command cannot start twice.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

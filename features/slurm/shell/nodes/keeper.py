@@ -7,8 +7,6 @@ It is a child of `node`, so it outlives agents and connections. The newest conne
 comes early, or the end of `Start.patience_s`, aborts the command.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Starts the keepers of a job's node, as forks of `node`, and its step server."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
@@ -13,6 +11,8 @@ from typing import NoReturn
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.features.slurm.shell.nodes.bridge import NAME, NODE_SOCKET, PIECE_BYTES, STEP_SERVER, listen
 from mesos_actor.runtime.system.portable_calls import spawn_in_session
+lazy from mesos_actor.features.slurm.shell.nodes import keeper, step
+lazy from mesos_actor.isolation.confinement.namespaces import close_from
 
 REQUEST_TIMEOUT_S = 5
 """How long the node waits for a connection to name its keeper."""
@@ -74,9 +74,7 @@ def _spawn(name: str, listener: socket.socket) -> int:
 
 
 def _fork(name: str, listener: socket.socket, run_program: Callable[[str], object]) -> int:
-    # A job without steps needs neither, and all later forks find them loaded.
-    from mesos_actor.features.slurm.shell.nodes import keeper, step  # noqa: F401
-
+    _ = step  # resolves the import here, so that all later forks find the module loaded
     pid = keeper.fork_with_default_signals()
     if pid == 0:
         _become_keeper(name, listener, run_program)
@@ -84,8 +82,6 @@ def _fork(name: str, listener: socket.socket, run_program: Callable[[str], objec
 
 
 def _become_keeper(name: str, listener: socket.socket, run_program: Callable[[str], object]) -> NoReturn:
-    from mesos_actor.isolation.confinement.namespaces import close_from
-
     try:
         os.setsid()
         signal.signal(signal.SIGWINCH, signal.SIG_DFL)

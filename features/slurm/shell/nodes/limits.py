@@ -1,7 +1,5 @@
 """Soft limits (`ulimit`), which jobs and steps inherit."""
 
-from __future__ import annotations
-
 import resource
 import sys
 from collections.abc import Mapping

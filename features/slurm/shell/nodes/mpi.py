@@ -1,7 +1,5 @@
 """Makes an MPI world of a Slurm step's tasks. If the step has several nodes, the step server runs its hub."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

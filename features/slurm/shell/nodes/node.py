@@ -2,8 +2,6 @@
 ends as that does. Everywhere it passes signals to the steps, starts their keepers, and lets them have their grace
 period. A plain job does without it; see plain.py."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal
@@ -11,6 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from typing import Any
+lazy import resource
 
 from mesos_actor.features.slurm.allocation import PACKED, Allocation
 from mesos_actor.features.slurm.shell import sandbox
@@ -23,6 +22,7 @@ from mesos_actor.isolation.launcher.soft_limits import raise_soft_limits
 from mesos_actor.protocol import environment
 from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.runtime.system.portable_calls import pidfd_open, spawn_in_session
+lazy from mesos_actor.isolation.launcher.process_tree import signal_session
 
 ATTEND_WITHIN_S = 60
 """How long a job of `srun` waits for `srun` to begin its step. Then the job fails, since `srun` has died while the job
@@ -137,8 +137,6 @@ def _await_srun() -> int:
 
 def _signal_session(session: int, number: int) -> int:
     """Signal the live processes of the script's session, and return how many there are."""
-    from mesos_actor.isolation.launcher.process_tree import signal_session
-
     if not session:  # no script runs on this node
         return 0
     return signal_session(session, number)
@@ -217,8 +215,6 @@ def _deliver(number: int, script_pid: int, *, to_shell: bool, to_steps: bool) ->
 
 def _die_by_signal(number: int) -> None:
     """End as the script has, so that the agent reports its signal."""
-    import resource
-
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # our core would replace the script's
     if number != signal.SIGKILL:
         signal.signal(number, signal.SIG_DFL)

@@ -10,8 +10,6 @@ This runs in the agent, on what a user has written. So it touches no file, and l
 to `node`, which runs within the task's limits.
 """
 
-from __future__ import annotations
-
 import binascii
 import functools
 import json

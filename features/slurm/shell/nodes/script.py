@@ -2,12 +2,11 @@
 (`plain`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time
 from collections.abc import Mapping
+lazy import socket
 
 from mesos_actor.features.slurm.allocation import NODES, PACKED, TIME_LIMIT, Allocation
 from mesos_actor.features.slurm.shell import sandbox
@@ -68,9 +67,7 @@ def begin_cancelled_line(job: Allocation) -> str:
 
 def resolves(name: str) -> bool:
     """Whether this host finds an address for a node's name. Blocks."""
-    import socket
-
     try:
         return bool(socket.getaddrinfo(name, None))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False

@@ -3,21 +3,20 @@
 The agent puts `main` before the session's command, so that what a user has packed is read within the task's limits.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
 import signal
 import sys
-from typing import TYPE_CHECKING
+
+lazy from msgspec.structs import replace
 
 from mesos_actor.features.slurm.allocation import NODES, PACKED, REQUEST, Allocation
 from mesos_actor.features.slurm.shell import sandbox
 from mesos_actor.protocol.environment import PYTHON
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.values import Command
+lazy from mesos_actor.features.slurm.shell.nodes.node import job_environment
+lazy from mesos_actor.isolation.pipeline.command import argv_of
+lazy from mesos_actor.protocol.messages.values import Command
 
 _OWN_NAMES = "MESOS_ACTOR_SLURM_SESSION"
 """The names of the variables that the session's command sets, as JSON. These win over the submitter's."""
@@ -29,11 +28,6 @@ _IS_OF_A_LOGIN = re.compile(r"SSH_.*|TMUX|TMUX_PANE|STY|TERM|DISPLAY|VSCODE_.*")
 
 def wrap_session(command: Command) -> Command:
     """Return what runs a session's command in a Slurm job; in another task, the command itself. Raises CommandError."""
-    # Imported here, because only the agent needs them.
-    from msgspec.structs import replace
-
-    from mesos_actor.isolation.pipeline.command import argv_of
-
     if REQUEST not in command.env or NODES not in command.env:
         return command
 
@@ -43,8 +37,6 @@ def wrap_session(command: Command) -> Command:
 
 
 def _build_environment() -> dict[str, str]:
-    from mesos_actor.features.slurm.shell.nodes.node import job_environment
-
     own_names = json.loads(os.environ.pop(_OWN_NAMES))
     submitted_env = sandbox.unpack(os.environ[PACKED])["env"] if PACKED in os.environ else {}
     kept = {name: value for name, value in submitted_env.items() if not _IS_OF_A_LOGIN(name)}

@@ -1,9 +1,5 @@
 """Measures the running tasks of a step on this node, for `sstat`."""
 
-from __future__ import annotations
-
-__lazy_modules__ = ["mesos_actor.isolation.launcher.process_tree"]  # only a node needs it, and no command
-
 import contextlib
 import json
 import os
@@ -11,8 +7,8 @@ from collections import Counter
 from typing import NamedTuple
 
 from mesos_actor.features.slurm.shell import sandbox
-from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, read
 from mesos_actor.runtime.system.memory_use import read_process_memory
+lazy from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, read
 
 STEP_NUMBER = "MESOS_ACTOR_SLURM_MEASURED"
 """The variable that holds the number of the step to measure."""
@@ -66,7 +62,7 @@ def main() -> int:
     try:
         with open(sandbox.path_of(f"{sandbox.PIDS}{os.environ[STEP_NUMBER]}")) as file:
             parent, pids = json.load(file)
-    except (FileNotFoundError, ValueError):  # the step has no tasks here, or not yet
+    except FileNotFoundError, ValueError:  # the step has no tasks here, or not yet
         print("[]")
         return 0
 

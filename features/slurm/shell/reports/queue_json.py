@@ -2,18 +2,13 @@
 tools read.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME
 from mesos_actor.features.slurm.listing import ListingEntry
 from mesos_actor.features.slurm.shell import formats
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows import JsonObject
+lazy from mesos_actor.protocol.rows import JsonObject
 
 
 def print_jobs(entries: Iterable[ListingEntry]) -> None:

@@ -1,7 +1,5 @@
 """Slurm's command `seff`, which reports how much of its CPUs and memory a job has used."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

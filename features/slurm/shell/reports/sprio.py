@@ -2,8 +2,6 @@
 so all of a job's priority is listed as fair share.
 """
 
-from __future__ import annotations
-
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME
 from mesos_actor.features.slurm.known_options.queries import SPRIO
 from mesos_actor.features.slurm.listing import PENDING, ListingEntry, parse_ids

@@ -1,9 +1,7 @@
 """Slurm's command `sshare`, which lists the rows of `mesos-actor shares`, with roles as accounts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME
 from mesos_actor.features.slurm.known_options.fields import SSHARE_EMPTY
@@ -13,9 +11,7 @@ from mesos_actor.features.slurm.shell import cluster, formats
 from mesos_actor.features.slurm.shell.sacct import parse_column, print_table
 from mesos_actor.protocol.validation.quotas import lineage
 from mesos_actor.runtime.client import Client
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.queue import ShareRow
+lazy from mesos_actor.protocol.rows.queue import ShareRow
 
 OPTIONS = SSHARE
 """The options that `sshare` takes."""

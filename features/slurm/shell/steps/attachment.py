@@ -5,14 +5,12 @@ Inside a job, `srun` never concludes that a node is lost. The master does, and t
 `srun` by SIGTERM. If `srun` ended first, the script would fail or go on, and that would be the job's result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import time
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from mesos_actor.features.jobs.summary import has_ended
 from mesos_actor.features.slurm.link import Frame, Kind, Link
@@ -32,11 +30,8 @@ from mesos_actor.protocol.messages.exec_sessions import CHUNK_BYTES
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.clients.agent_client import read_task
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
-
-T = TypeVar("T")
 Connection = SessionConnection | LocalConnection
 LEAST_PAUSE_S = 0.1
 """The first pause of the exponential back-off between attempts to connect."""
@@ -54,7 +49,7 @@ class TaskEnded(MesosActorError):
     """The error for a keeper whose task no longer runs, according to the leader."""
 
 
-async def race(*coroutines: Coroutine[Any, Any, T]) -> T:
+async def race[T](*coroutines: Coroutine[Any, Any, T]) -> T:
     """Return or raise what the first to end does, and cancel the others."""
     tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     try:

@@ -1,7 +1,5 @@
 """Steps in a heterogeneous job. `srun A : B` is one step, whose ranks count through all its components."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The lines of steps in `sacct`, `squeue --steps` and `scontrol show step`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from mesos_actor.features.slurm.allocation import CLUSTER_NAME

@@ -1,10 +1,8 @@
 """Reads the steps of jobs from the logs in their sandboxes, or from the masters' copies if a host has left."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from mesos_actor.features.slurm import hostlist
 from mesos_actor.features.slurm.listing import CANCELLED, LIVE, RUNNING, JobId, ListingEntry, TaskAttempt, parse_ids
@@ -14,10 +12,9 @@ from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import AgentId, ContainerId
 from mesos_actor.protocol.messages.containers import STEP_LOG, FileData, ReadFile
 from mesos_actor.runtime.client import Client, new_id
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.messages.base import Message
-    from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.protocol.messages.base import Message
+lazy from mesos_actor.protocol.rows.hosts import HostRow
+lazy from mesos_actor.runtime.fan_out import fan_out
 
 BATCH = "batch"
 """The id of the step that stands for a job's script."""
@@ -173,8 +170,6 @@ class _LogReader:
 async def _read_logs(
     client: Client, located: list[tuple[ListingEntry, TaskAttempt]]
 ) -> tuple[dict[str, list[JobStep]], set[str]]:
-    from mesos_actor.runtime.fan_out import fan_out  # a listing without started jobs needs no loop
-
     reader = _LogReader(client, await client.query("agents"))
     found = await fan_out(located, lambda pair: reader.read_steps(*pair), READS_AT_ONCE)
     steps = {entry.id: of_entry for (entry, _), of_entry in zip(located, found, strict=True)}

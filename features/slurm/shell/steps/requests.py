@@ -1,11 +1,8 @@
 """Short commands that signal or measure a running Slurm step on its nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal
-from typing import TYPE_CHECKING
 
 from mesos_actor.features.commands.shell.exec_session import ask_until_answered
 from mesos_actor.features.slurm.shell import cluster, sandbox
@@ -16,9 +13,7 @@ from mesos_actor.protocol.messages.exec_sessions import ReadExec, StartExec
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.clients.agent_client import agent_of
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 MAX_OUTPUT_BYTES = 4 << 20
 """Limit on the output that is read of one command."""

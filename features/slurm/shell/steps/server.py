@@ -14,15 +14,13 @@ as `srun` has, and only that user can connect.
 If `srun` hangs up before that, its tasks are killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
 import os
 import signal
 import socket
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 from mesos_actor.features.slurm.allocation import Allocation
 from mesos_actor.features.slurm.link import Frame, FrameDecoder, Kind
@@ -36,9 +34,7 @@ from mesos_actor.protocol.errors import MesosActorError, Unanswered
 from mesos_actor.runtime.client import Client
 from mesos_actor.transport import descriptors
 from mesos_actor.transport.codec import build_frame_decoder
-
-if TYPE_CHECKING:
-    from mesos_actor.protocol.rows.tasks import TaskRow
+lazy from mesos_actor.protocol.rows.tasks import TaskRow
 
 
 class _Server:

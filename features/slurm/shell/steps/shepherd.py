@@ -4,8 +4,6 @@ A keeper cannot tell a dead `srun` from one that cannot reach it. So a shell bes
 `main` if that closes without a line.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

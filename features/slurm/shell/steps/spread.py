@@ -2,8 +2,6 @@
 server. server.py has the protocol. Each step loads this anew, so it imports no client and no event loop.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -1,15 +1,11 @@
 """Follows the task instances that an earlier scheduler has started, by asking the master for their states."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import Future
-from typing import TYPE_CHECKING
+
+lazy from airflow.executors.workloads.types import WorkloadKey
 
 from mesos_actor import CommandState, DetachedCommands
-
-if TYPE_CHECKING:
-    from airflow.executors.workloads.types import WorkloadKey
 
 POLL_S = 5
 MISSING_S = 600

@@ -1,27 +1,23 @@
 """The executor `mesos_actor_airflow.MesosActorExecutor`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from airflow.configuration import AIRFLOW_HOME
 from airflow.executors.base_executor import BaseExecutor, get_execution_api_server_url
 from airflow.executors.workloads import ExecuteTask, WorkloadType
 from airflow.utils.state import TaskInstanceState
+lazy from airflow.executors.workloads import ExecutorWorkload
+lazy from airflow.executors.workloads.types import WorkloadKey, WorkloadState
+lazy from airflow.models.taskinstance import TaskInstance
 
 from mesos_actor import CommandHandle, Commands, CommandState, DetachedCommands, JobOptions, LocalError, MesosActorError
 from mesos_actor.features.commands.adapters import adapter_options, refuse_loose_keys
 from mesos_actor.protocol.variables import escaped
 from mesos_actor_airflow.adoption import Adopted
-
-if TYPE_CHECKING:
-    from airflow.executors.workloads import ExecutorWorkload
-    from airflow.executors.workloads.types import WorkloadKey, WorkloadState
-    from airflow.models.taskinstance import TaskInstance
 
 SECTION = "mesos_actor"
 """The section of airflow.cfg, and the key in a task's `executor_config`."""

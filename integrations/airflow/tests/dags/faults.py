@@ -1,7 +1,5 @@
 """DAGs that fail or wait on purpose. They talk to the tests through files in $SIGNS."""
 
-from __future__ import annotations
-
 import os
 import time
 from datetime import timedelta

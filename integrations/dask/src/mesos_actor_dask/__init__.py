@@ -3,8 +3,6 @@
 cluster.py has the cluster, worker_job.py the job of one worker, and worker_main.py the program that the job runs.
 """
 
-from __future__ import annotations
-
 from mesos_actor_dask.cluster import MesosActorCluster
 
 __all__ = ["MesosActorCluster"]

@@ -1,7 +1,5 @@
 """`MesosActorCluster`: a dask scheduler in this process, with workers on the agents."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import itertools

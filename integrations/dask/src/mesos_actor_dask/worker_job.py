@@ -1,20 +1,16 @@
 """`WorkerJob`: one dask worker as a job of `mesos_actor.Commands`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from distributed.deploy.spec import ProcessInterface
 
 from mesos_actor import CommandHandle, MesosActorError
 from mesos_actor_dask import worker_main
-
-if TYPE_CHECKING:
-    from mesos_actor_dask.cluster import MesosActorCluster
+lazy from mesos_actor_dask.cluster import MesosActorCluster
 
 PROGRAM_FILE = "dask-worker.py"
 CLOSE_GRACE_S = 3.0

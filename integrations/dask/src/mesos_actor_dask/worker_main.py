@@ -4,8 +4,6 @@ This file is sent with each job, so agents need dask but not the adapter. Unlike
 handing its results to the other workers, so draining a host loses none.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -4,8 +4,6 @@ IPython Parallel runs each of its `_sync` methods on a new event loop, and close
 the engines is reported on the loop of `start` only if that still runs, and otherwise from the thread of `Commands`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

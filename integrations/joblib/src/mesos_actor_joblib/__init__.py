@@ -4,8 +4,6 @@ backend.py has joblib's interface, pools.py keeps the workers between calls, cap
 batches.py packs and runs the calls.
 """
 
-from __future__ import annotations
-
 import joblib
 
 from mesos_actor_joblib.backend import MesosActorBackend

@@ -1,7 +1,5 @@
 """`MesosActorBackend`: joblib's backend interface on a `ClusterExecutor`."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from typing import Any

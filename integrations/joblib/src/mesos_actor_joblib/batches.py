@@ -1,7 +1,5 @@
 """Runs a batch of joblib's calls in a worker process."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Counts how many workers the cluster can hold, which is the meaning of `n_jobs=-1`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

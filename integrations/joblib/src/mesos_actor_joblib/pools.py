@@ -3,8 +3,6 @@
 A pool serves one call at a time, so aborting a call cannot harm another.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from concurrent.futures import BrokenExecutor, Future, ThreadPoolExecutor

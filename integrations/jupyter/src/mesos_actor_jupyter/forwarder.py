@@ -4,8 +4,6 @@ Jupyter's clients keep a kernel's address across a restart, but a restarted kern
 perhaps on another host. So the clients get local ports that stay the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """The kernel provisioner `mesos-actor`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """`MesosActorProvider`: runs each of Parsl's blocks as one job of `mesos_actor.Commands`."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import re

@@ -1,7 +1,5 @@
 """Lets Parsl send functions under Python 3.15, whose code objects dill 0.4.1 cannot pickle."""
 
-from __future__ import annotations
-
 import cloudpickle
 from parsl.serialize.concretes import PickleSerializer
 from parsl.serialize.facade import register_method_for_code, register_method_for_data

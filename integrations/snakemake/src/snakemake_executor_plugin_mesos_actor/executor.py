@@ -1,7 +1,5 @@
 """The executor: submits Snakemake's job scripts through `mesos_actor.Commands`, and reports their ends."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import threading

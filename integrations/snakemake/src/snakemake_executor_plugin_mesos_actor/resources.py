@@ -1,7 +1,5 @@
 """Translates the plugin's settings, and a Snakemake job's threads and resources, into the keys of a job file."""
 
-from __future__ import annotations
-
 import getpass
 import json
 from collections.abc import Mapping
@@ -9,6 +7,7 @@ from typing import Any
 
 import mesos_actor
 from snakemake_executor_plugin_mesos_actor.settings import ExecutorSettings
+lazy from mesos_actor.features.commands.adapters import adapter_options
 
 DEFAULT_MEM_MB = 1000
 """Snakemake's own default, for a job whose memory is unset."""
@@ -26,8 +25,6 @@ REFUSED = {
 
 def options_of(settings: ExecutorSettings, shared_directory: str | None) -> mesos_actor.JobOptions:
     """Return the options of all jobs. Raises InvalidInput."""
-    from mesos_actor.features.commands.adapters import adapter_options  # slow, and each job imports this module
-
     try:
         given = json.loads(settings.job_options)
     except ValueError as error:

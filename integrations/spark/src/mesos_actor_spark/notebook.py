@@ -1,7 +1,5 @@
 """A SparkSession whose driver belongs to this process, and whose executors run on the cluster."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import logging
@@ -13,7 +11,11 @@ import time
 import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Unpack
+from typing import Unpack
+
+lazy import pyspark
+lazy from pyspark import SparkConf, SparkContext
+lazy from pyspark.sql import SparkSession
 
 from mesos_actor import CommandHandle, Commands, CommandState, JobOptions, LocalError, MesosActorError
 from mesos_actor.features.commands.adapters import adapter_options
@@ -22,10 +24,6 @@ from mesos_actor.runtime.credentials import Masters, credentials
 
 from . import on_host
 from .settings import KILL_GRACE_S, REFUSED, STOP_SIGNAL, TASK_ENV, Settings
-
-if TYPE_CHECKING:
-    from pyspark import SparkContext
-    from pyspark.sql import SparkSession
 
 POLL_S = 1.0
 MAX_BACKOFF_S = 60.0
@@ -65,8 +63,6 @@ def session(
         LocalError: This host has no Java, this process has a session already, or the cluster has refused it.
         ConfigError: No cluster is known.
     """
-    import pyspark  # slow, and the command does without it
-
     defaults = JobOptions(preemptible=True, parent=os.environ.get("MESOS_FRAMEWORK_ID", ""), kill_grace=KILL_GRACE_S)
     options = adapter_options(defaults, options, REFUSED_IN_SESSION)
     if error := on_host.java_error(socket.gethostname()):
@@ -97,8 +93,6 @@ def session(
 
 
 def _active_context() -> SparkContext | None:
-    from pyspark import SparkContext
-
     return SparkContext._active_spark_context
 
 
@@ -110,9 +104,6 @@ def _own_ip_towards(host: str) -> str:
 
 
 def _start_driver(settings: Settings, secret: str) -> SparkSession:
-    from pyspark import SparkConf, SparkContext
-    from pyspark.sql import SparkSession
-
     # pyspark puts all properties on Java's command line, so Java starts before the secret is among them.
     conf = SparkConf().setAll(list(settings.properties.items()))
     SparkContext._ensure_initialized(conf=conf)

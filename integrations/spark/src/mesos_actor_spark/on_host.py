@@ -5,8 +5,6 @@ python on_host.py executor DRIVER_ADDRESS UI_PORT [ID]
 python on_host.py demand
 """
 
-from __future__ import annotations
-
 import ctypes
 import importlib.metadata
 import json

@@ -1,7 +1,5 @@
 """Spark's properties on this cluster, and the tasks that follow from them."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import math
 import re

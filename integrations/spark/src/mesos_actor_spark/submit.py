@@ -1,7 +1,5 @@
 """`mesos-actor-spark-submit`: turns a command line of `spark-submit` into a batch that owns a service."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """What an agent adds to the resources of a team's container."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.agent_parts.agent_access import with_team_defaults

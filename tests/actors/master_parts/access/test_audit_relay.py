@@ -1,7 +1,5 @@
 """Requests that a master's ports serve reach the leader's audit log."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.audit import served
 from mesos_actor.protocol.messages.raft import TransferLeadership
 from mesos_actor.protocol.messages.scheduler import Refused

@@ -1,7 +1,5 @@
 """Which messages are change requests, and what their lines in the audit log say."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.ids import OperationId, Principal

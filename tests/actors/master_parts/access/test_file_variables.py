@@ -1,7 +1,5 @@
 """The lasting secrets of `env_file`: equal values share a name, and they stay as long as their owner has a job."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.protocol.messages.scheduler import Teardown

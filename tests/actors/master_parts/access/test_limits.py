@@ -1,7 +1,5 @@
 """What one principal can make the leader hold and write."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts.access import secrets

@@ -1,7 +1,5 @@
 """What the master leaves out of its answers to a team."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.access.visibility import Viewer
 from tests.actors.master_parts.watchers import among_teams, watch
 

@@ -1,7 +1,5 @@
 """A query with `until` is answered when its framework has started or is over."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

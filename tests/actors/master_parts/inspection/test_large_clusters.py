@@ -1,7 +1,5 @@
 """What everyday commands ask of the leader has an answer that does not grow with the cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts.problems import explanations, listing

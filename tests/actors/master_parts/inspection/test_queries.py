@@ -1,7 +1,5 @@
 """What the master answers to questions, page by page."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest import mock
 

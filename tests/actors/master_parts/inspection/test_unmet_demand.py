@@ -1,7 +1,5 @@
 """Unmet demand has only what more hosts would start."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import cluster

@@ -1,7 +1,5 @@
 """Agents as the master sees them: admission, return, pings, loss, and two in one directory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A new leader learns from agents what ended before it led."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A registration of any size reaches the leader, and so does the reply."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """A simulated cluster whose registry is restored from a backup, under running work."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

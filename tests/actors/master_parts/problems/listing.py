@@ -1,7 +1,5 @@
 """Reads a cluster's list of problems."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

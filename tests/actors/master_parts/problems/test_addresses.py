@@ -1,7 +1,5 @@
 """An address that cannot be right for others, and a link that keeps breaking, are problems that name the host."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

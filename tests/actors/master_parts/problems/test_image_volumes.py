@@ -1,7 +1,5 @@
 """What an image says about its data and its health, from a simulated containerizer to `status`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

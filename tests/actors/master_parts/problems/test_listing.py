@@ -1,7 +1,5 @@
 """The leader names what needs a person, with a command that runs, and stops when the cause has gone."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from typing import Any

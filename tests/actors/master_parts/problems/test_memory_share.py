@@ -1,7 +1,5 @@
 """The memory that goes with a task's cpus."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.clients import Needs
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas

@@ -1,7 +1,5 @@
 """A host that fails every task is set aside. Bad work and hostile frameworks take no healthy host from anybody."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """A start that hangs is a problem of its job, which names the host and the path."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

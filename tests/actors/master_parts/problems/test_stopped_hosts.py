@@ -1,7 +1,5 @@
 """A host that was stopped in order is called stopped, and nobody is told to remove it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.actors.master_parts.problems.listing import rows

@@ -1,7 +1,5 @@
 """A leader that is behind with users' commands says so, and names the user who asks most to those who may know."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.actor import SECOND_US

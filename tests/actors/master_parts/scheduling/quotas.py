@@ -1,7 +1,5 @@
 """Builds quotas for tests."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota

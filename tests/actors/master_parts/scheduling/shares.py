@@ -1,7 +1,5 @@
 """Reads the shares of roles and frameworks from a scheduler."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.scheduling import SchedulerCore
 from mesos_actor.protocol.ids import FrameworkId, Role
 

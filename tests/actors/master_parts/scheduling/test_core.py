@@ -1,7 +1,5 @@
 """Each rule of the scheduler core, in the words of docs/internals/scheduler.md."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Mapping
 

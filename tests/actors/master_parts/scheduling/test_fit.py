@@ -1,7 +1,5 @@
 """A job's scheduler can launch all that `fit` assigns to a host."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Everybody is told the place, the reason and the start; and what they are told comes true."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

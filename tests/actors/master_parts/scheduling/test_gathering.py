@@ -1,7 +1,5 @@
 """Frameworks that declare nothing get their share beside a sweep, and cost little when they want nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

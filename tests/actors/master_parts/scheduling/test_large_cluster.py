@@ -1,7 +1,5 @@
 """No turn of the leader grows with the cluster, whoever asks about the queue. Work is counted in calls, not timed."""
 
-from __future__ import annotations
-
 import cProfile
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Constraints are checked once for each host, and a budget puts work off without changing any answer."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Safety properties of the scheduler core under any sequence of events: something bad never happens."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

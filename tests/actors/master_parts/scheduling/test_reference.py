@@ -1,7 +1,5 @@
 """The scheduler core against a naive one that sorts everything, with fractions, before every pick."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Jobs that run until their time limits, and what the leader says of those that wait."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import FrameworkId

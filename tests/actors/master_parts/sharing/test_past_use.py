@@ -1,7 +1,5 @@
 """Past use outlasts the leader, at the cost of few writes."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

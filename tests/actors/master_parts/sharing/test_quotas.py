@@ -1,7 +1,5 @@
 """Requests about quotas, from the native protocol and from Mesos' API, and what a new leader does with them."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

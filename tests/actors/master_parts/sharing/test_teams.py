@@ -1,7 +1,5 @@
 """Colleagues in one team: the limit for each, their shares, their priorities, and the request that sets all at once."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The operator's time limits in a simulated cluster, against clients that do not ask first."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Preemption takes batch tasks, then spare instances, and only for a guarantee the instances within a minimum."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Outstanding offers: which may be used together, and how each leaves."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts.scheduling import Allocation

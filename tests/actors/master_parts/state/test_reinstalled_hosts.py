@@ -1,7 +1,5 @@
 """A host that is installed anew keeps its cordon and is listed once. No agent is removed for its name."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

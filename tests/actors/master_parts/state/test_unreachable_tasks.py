@@ -1,7 +1,5 @@
 """Tasks that somebody was told to wait for."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts.state import unreachable_tasks as module

@@ -1,7 +1,5 @@
 """Settings for the tests that send functions from pytest's own process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A master on a real socket that offers at once and runs the calls of `ClusterExecutor` itself."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

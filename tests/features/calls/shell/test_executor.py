@@ -1,7 +1,5 @@
 """`ClusterExecutor` and its worker, against a master that runs the worker's code itself."""
 
-from __future__ import annotations
-
 import operator
 import os
 import re

@@ -3,8 +3,6 @@
 ProcessPoolExecutor says what is right.
 """
 
-from __future__ import annotations
-
 import itertools
 import multiprocessing
 import os

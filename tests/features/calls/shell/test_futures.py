@@ -1,7 +1,5 @@
 """The unfinished calls of one `ClusterExecutor`, between threads."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Iterator

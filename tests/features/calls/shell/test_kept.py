@@ -1,7 +1,5 @@
 """Kept values in a simulated cluster. call_workers.py checks each value that a call reads, and each worker's exit."""
 
-from __future__ import annotations
-
 import gc
 
 import pytest

@@ -1,7 +1,5 @@
 """The submitter's end of the local channel, on real sockets. The test plays the lane task's process."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import queue

@@ -1,7 +1,5 @@
 """`submit` reuses the pickle of a function only while the function's state is unchanged."""
 
-from __future__ import annotations
-
 import colorsys
 import math
 import pickle

@@ -1,7 +1,5 @@
 """Exceptions of calls arrive as themselves, whatever their authors did."""
 
-from __future__ import annotations
-
 import pickle
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """A worker of `ClusterExecutor` and the processes of its calls."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """Where a copy of kept values goes, and with which resources."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor import Framework

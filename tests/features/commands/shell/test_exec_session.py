@@ -1,7 +1,5 @@
 """The streams of a session, against the simulator's echoing command."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import random

@@ -1,7 +1,5 @@
 """The name server's limit on TCP connections."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, Mock
 

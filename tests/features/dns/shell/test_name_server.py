@@ -1,7 +1,5 @@
 """The DNS server, with endpoint lists in place of a master."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import Mock
 

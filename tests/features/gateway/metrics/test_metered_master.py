@@ -1,7 +1,5 @@
 """The counters of a metered master, as a gateway serves them."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

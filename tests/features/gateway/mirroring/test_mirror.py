@@ -1,7 +1,5 @@
 """A gateway's copy of the cluster's state, and the events that its changes mean."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.settings import MasterSettings

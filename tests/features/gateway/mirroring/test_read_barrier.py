@@ -1,7 +1,5 @@
 """A read over HTTP sees every write that was acknowledged before it, or ends with 503 in time."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

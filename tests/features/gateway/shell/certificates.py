@@ -1,7 +1,5 @@
 """Makes TLS certificates for tests."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Talks to the HTTP server without a gateway behind it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

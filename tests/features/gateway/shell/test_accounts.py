@@ -1,7 +1,5 @@
 """Limits on what unauthenticated clients and principals can make the HTTP server hold."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Sequence

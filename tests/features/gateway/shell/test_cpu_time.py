@@ -1,7 +1,5 @@
 """The CPU time that clients are charged."""
 
-from __future__ import annotations
-
 import gc
 import time
 

@@ -1,7 +1,5 @@
 """Which principal an HTTP request has."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from types import SimpleNamespace

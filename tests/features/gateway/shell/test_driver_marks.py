@@ -1,7 +1,5 @@
 """The connection back to a native driver has the segment's mark that the driver's connection had, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from unittest.mock import Mock

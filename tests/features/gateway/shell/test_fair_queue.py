@@ -1,7 +1,5 @@
 """The order in which the requests of several principals are served."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

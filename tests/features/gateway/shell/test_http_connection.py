@@ -1,7 +1,5 @@
 """What becomes of requests when a client offers another protocol, closes early, stalls or does not read."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """The HTTP server with real sockets: what clients write, and what becomes of it."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 

@@ -1,7 +1,5 @@
 """A flood of unauthenticated connections displaces and delays only those of its own origin."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Input that is expensive to parse delays no authenticated client."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

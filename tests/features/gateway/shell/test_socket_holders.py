@@ -1,7 +1,5 @@
 """The search for the executors that hold the sockets of connections without credentials."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """TLS of a master's gateway and of an agent."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import shutil

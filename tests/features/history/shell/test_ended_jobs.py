@@ -1,7 +1,5 @@
 """The history's SQL for ended jobs, and their rows."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """The history's sums over a job, and its choice of each instance's newest task."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sqlite3

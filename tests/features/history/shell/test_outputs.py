@@ -1,7 +1,5 @@
 """Spans, their export by OpenTelemetry, and the files of `history --export`."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

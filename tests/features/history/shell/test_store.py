@@ -1,7 +1,5 @@
 """The history's store and its queries."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -1,7 +1,5 @@
 """An absolute path of a file in the workdir would miss the task's copy."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

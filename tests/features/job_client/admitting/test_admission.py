@@ -1,7 +1,5 @@
 """The steps between a job as its user wrote it and the job that runs, against a simulated leader."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The hint for a file that a command names and its task will not have."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a job file's variables, `env_file` and templates become, and what is refused where it is written."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

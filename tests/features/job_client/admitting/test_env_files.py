@@ -1,7 +1,5 @@
 """The references in an `env_file` mean what they mean to a shell, or are refused."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Pinning images, from the client through a simulated leader to its agents' containerizers."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An output that names an input is refused, before any cluster is asked."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

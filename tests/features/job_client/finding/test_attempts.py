@@ -1,7 +1,5 @@
 """All commands agree about a job with reruns, whoever has submitted them, and wherever the cluster keeps them."""
 
-from __future__ import annotations
-
 import base64
 import json
 import tomllib

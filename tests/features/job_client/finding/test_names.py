@@ -1,7 +1,5 @@
 """Which job a word means, among colleagues and in the history."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.features.history.old_cluster import batch, let_the_registry_forget, team_cluster, type_command

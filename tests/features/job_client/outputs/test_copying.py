@@ -1,7 +1,5 @@
 """`files ls`, `tail` and `cp` over a real directory, without an agent in between."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """`logs --failed` reads the tasks that the report calls failed, and `logs` remembers only so many files."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

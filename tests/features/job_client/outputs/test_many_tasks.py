@@ -1,7 +1,5 @@
 """What `logs`, `files cp` and `wait` ask for a sweep, whose sandboxes are real directories."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

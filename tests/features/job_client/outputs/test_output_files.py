@@ -1,7 +1,5 @@
 """`wait` writes only where its user has said so, whatever a batch's label and its directory hold."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

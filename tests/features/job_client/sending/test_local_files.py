@@ -1,7 +1,5 @@
 """Files of this host in a spec: the same content the same text, within a bound, and unpacked as they were."""
 
-from __future__ import annotations
-
 import io
 import os
 import threading

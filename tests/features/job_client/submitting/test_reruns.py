@@ -1,7 +1,5 @@
 """`submit --again`: which instances run, with what, and how the whole job stands afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """Several services in one file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

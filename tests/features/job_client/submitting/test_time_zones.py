@@ -1,7 +1,5 @@
 """The zone of a cron job whose file names none."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

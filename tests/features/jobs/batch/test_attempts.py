@@ -1,7 +1,5 @@
 """A gang has one fate, whatever happens to one of its ranks and whatever the others do then."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

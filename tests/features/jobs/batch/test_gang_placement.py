@@ -1,7 +1,5 @@
 """A gang obeys its `placement`, and starts even if there are fewer hosts than ranks."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.testing import cluster

@@ -1,7 +1,5 @@
 """All ranks of a gang are told when one must go."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.task_state import TaskState

@@ -1,7 +1,5 @@
 """A batch is submitted as what its scheduler will subscribe as."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

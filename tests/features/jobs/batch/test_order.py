@@ -1,7 +1,5 @@
 """What waits for what in a batch, how many run at once, and how a batch ends that goes on past failures."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Files that tasks' output is saved to: their names."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.jobs.batch.output_names import file_name, output_files, pattern_error

@@ -1,7 +1,5 @@
 """A large array has no more tasks on their way than its scheduler can follow, and still fills the cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

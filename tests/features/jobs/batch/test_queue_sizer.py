@@ -1,7 +1,5 @@
 """Which short tasks of a batch wait at their agents, and that bounds and dependencies hold when they do."""
 
-from __future__ import annotations
-
 from itertools import pairwise, permutations
 from typing import Any, NamedTuple
 

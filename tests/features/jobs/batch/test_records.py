@@ -1,7 +1,5 @@
 """Ranges of records say the same as one record for each instance, and the cost of a batch grows with its size only."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable

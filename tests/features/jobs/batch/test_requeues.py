@@ -1,7 +1,5 @@
 """No sum of the history counts a requeue as a failure."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Submitted batches in a simulated cluster: when they have ended, and what can be changed while they run."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

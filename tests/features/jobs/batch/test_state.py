@@ -1,7 +1,5 @@
 """A batch, walked through by hand and at random."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given

@@ -1,7 +1,5 @@
 """What a failed instance stops in a batch without `max_failures`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A leader that is behind blames nobody for that, takes less new work, says so, and catches up."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

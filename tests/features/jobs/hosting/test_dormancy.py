@@ -1,7 +1,5 @@
 """Waiting batches have no scheduler, and lose neither their place nor an event."""
 
-from __future__ import annotations
-
 import cProfile
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """A batch whose tasks only run has no scheduler, and every event has the effect that it would have with one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Jobs in a simulated cluster: failover, fencing, rights and limits."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The notices of `notify` about problems, in a simulated cluster."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -3,8 +3,6 @@
 The mail program fails as mailers do: with 75 while the server is away, and with 67 for an unknown user (sysexits.h).
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Users share scheduler processes, but neither rights nor faults."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A restore repeats nothing by itself: remembered ends count, and the rest waits for an operator."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A report says nothing false, whatever its sources lack."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

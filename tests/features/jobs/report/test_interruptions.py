@@ -1,7 +1,5 @@
 """Every command that tells of a batch also tells of its interrupted tasks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

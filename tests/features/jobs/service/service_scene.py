@@ -1,7 +1,5 @@
 """A simulated cluster on which services of the role `shop` are applied."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import FrameworkId

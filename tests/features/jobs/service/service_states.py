@@ -1,7 +1,5 @@
 """Builds the state of a service, and the offers and updates that change it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.features.jobs.service.state import ServiceState

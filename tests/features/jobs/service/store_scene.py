@@ -1,7 +1,5 @@
 """A simulated store of three members, each of which is ready only while two run."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.protocol.ids import OperationId

@@ -1,7 +1,5 @@
 """The window of readings, to the microsecond."""
 
-from __future__ import annotations
-
 from mesos_actor.features.jobs.service.autoscaler import Autoscaler, Reading
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.specs.services import service_spec

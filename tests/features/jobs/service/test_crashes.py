@@ -1,7 +1,5 @@
 """A service that keeps crashing is noticed, however long each instance lives."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Which version a service would return to."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.jobs.service.state import ServiceState

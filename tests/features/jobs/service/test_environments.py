@@ -1,7 +1,5 @@
 """Deployments of one job: to several environments, and while it has no instances."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol import instructions

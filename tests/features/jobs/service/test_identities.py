@@ -1,7 +1,5 @@
 """An instance with a volume keeps its address, and its peers and clients can rely on that."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

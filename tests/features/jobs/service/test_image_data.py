@@ -1,7 +1,5 @@
 """Hosts are told to refuse each new version whose image would lose the data of a `VOLUME`, whoever has submitted it."""
 
-from __future__ import annotations
-
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import instruct, submit

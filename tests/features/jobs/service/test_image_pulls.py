@@ -1,7 +1,5 @@
 """A stop-first update gets its images before it stops an instance."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

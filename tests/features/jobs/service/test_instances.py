@@ -1,7 +1,5 @@
 """A service's records are read by later releases, so their fields keep their places."""
 
-from __future__ import annotations
-
 import msgspec
 
 from mesos_actor.features.jobs.service.state import ServiceState

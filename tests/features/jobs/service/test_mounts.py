@@ -1,7 +1,5 @@
 """Services that mount the volumes of others."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Services under any sequence of what operators, tasks and agents do: what works stays, and what would work runs."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 

@@ -1,7 +1,5 @@
 """How an update is judged, held and undone. Each test begins with healthy instances of version 0."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

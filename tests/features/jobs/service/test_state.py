@@ -1,7 +1,5 @@
 """A service, walked through by hand."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

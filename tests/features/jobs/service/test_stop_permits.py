@@ -1,7 +1,5 @@
 """No voluntary stop takes a store below its minimum, or stops a member that could not come back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import permutations
 from typing import Any

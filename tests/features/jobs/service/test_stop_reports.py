@@ -1,7 +1,5 @@
 """What users are told when the cluster has stopped an instance."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

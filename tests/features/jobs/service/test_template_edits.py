@@ -1,7 +1,5 @@
 """An edited template reaches the running instances, unless its `on_change` is a restart."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """How another version takes over a service, walked through by hand. Each test begins with instances that run version
 0."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

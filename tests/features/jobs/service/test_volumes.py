@@ -1,7 +1,5 @@
 """What a service does when a volume is lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor import Resources, create_volume, reserve

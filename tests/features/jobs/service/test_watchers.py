@@ -1,7 +1,5 @@
 """A client that waits for a change of a service gets its answer when the change happens."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.protocol.instructions import HOLD_S

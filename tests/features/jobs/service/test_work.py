@@ -1,7 +1,5 @@
 """A step of an update costs no more with many instances. Work is counted: the lines that run, and the items sorted."""
 
-from __future__ import annotations
-
 import builtins
 import sys
 from collections.abc import Iterable

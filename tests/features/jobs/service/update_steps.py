@@ -1,7 +1,5 @@
 """Applies a new version to a service's state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from mesos_actor.features.jobs.service.state import ServiceState

@@ -1,7 +1,5 @@
 """Indexes are read as they are written."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Specs are judged whole, and every refusal names the field, the value and the fix."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Python's options are the keys of a job file, and each key has a row in the table of the front ends."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import MappingProxyType
 

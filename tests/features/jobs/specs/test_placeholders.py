@@ -1,7 +1,5 @@
 """What tells instances apart: GNU parallel's placeholders, and the numbers of an array."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import Any
 

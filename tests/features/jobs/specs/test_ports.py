@@ -1,7 +1,5 @@
 """Named and fixed ports, from a spec to a simulated cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The table `scale`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks in specs: validation, rolling updates that wait for readiness, and failures of unhealthy tasks."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

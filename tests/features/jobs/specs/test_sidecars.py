@@ -1,7 +1,5 @@
 """Sidecars of batches and services."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The keys that join the groups of a batch: `defaults`, `hand_on` and `files_from`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A simulated cluster whose agent serves HTTP, with a framework of principal `alice`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The agent's read-only HTTP API in the simulator: contents, rights, and generated requests to every route."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Sequence

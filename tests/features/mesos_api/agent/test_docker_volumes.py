@@ -1,7 +1,5 @@
 """Named Docker volumes: only for the principals to which an agent grants them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

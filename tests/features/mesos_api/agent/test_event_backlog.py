@@ -1,7 +1,5 @@
 """The sum that the backlogs of an agent's executors share."""
 
-from __future__ import annotations
-
 from mesos_actor.features.mesos_api.agent.executor_events import MAX_WAITING_BYTES, BacklogTotal, EventBacklog
 
 

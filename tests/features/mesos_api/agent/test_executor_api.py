@@ -1,7 +1,5 @@
 """The executor API in the simulator: faults, impostors, slow readers, and planted bugs."""
 
-from __future__ import annotations
-
 import base64
 import functools
 import random

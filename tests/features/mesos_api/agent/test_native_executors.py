@@ -1,7 +1,5 @@
 """Native executor drivers in the simulator. test_executor_api.py also runs them through crashes and disconnections."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Exec sessions in the simulator, by the calls of Mesos' command line and by ZeroMQ."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable

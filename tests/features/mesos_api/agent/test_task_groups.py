@@ -1,7 +1,5 @@
 """Task groups in the simulator: launched whole or not at all, and ended together."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

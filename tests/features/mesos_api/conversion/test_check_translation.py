@@ -1,7 +1,5 @@
 """Checks through Mesos' scheduler API, with the updates and error texts of Mesos 1.11."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.mesos_api.conversion.translation import (

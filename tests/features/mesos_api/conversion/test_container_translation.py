@@ -1,7 +1,5 @@
 """ContainerInfo is applied, refused, or reported as ignored."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Fault domains and DiscoveryInfo through Mesos' APIs."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

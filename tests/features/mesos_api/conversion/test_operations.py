@@ -1,7 +1,5 @@
 """Reservations and volumes through Apache Mesos' scheduler API, operator API and v0 endpoints."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import urlencode

@@ -1,7 +1,5 @@
 """Mesos' Secret messages in a command's environment and volumes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Draws messages of Mesos' schema."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

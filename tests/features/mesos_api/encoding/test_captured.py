@@ -3,8 +3,6 @@
 captured.txt has it: one message a line, behind its kind.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What clients send is read as leniently as Apache Mesos does, and refused in its words; each is a measured answer."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

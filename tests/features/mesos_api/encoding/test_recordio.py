@@ -1,7 +1,5 @@
 """Records are read in whatever pieces they come, and bounded."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Whatever the schema allows survives JSON and protobuf; whatever a client sends is read or refused, never a crash."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from base64 import b64decode

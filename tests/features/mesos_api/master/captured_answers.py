@@ -1,7 +1,5 @@
 """Reads the answers that were captured from Apache Mesos."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

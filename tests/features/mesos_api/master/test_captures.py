@@ -4,8 +4,6 @@ Texts, statuses and headers are compared as they are. Of JSON it is which fields
 values: a cluster is never the same twice. DIFFERENCES has what is answered differently on purpose, with the reasons.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The old endpoints: who may ask, what is answered, and what a change leads to."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Drains, maintenance and inverse offers through Mesos' APIs."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -9,8 +9,6 @@ Reservations and volumes are in test_operations.py. ACLs, `--roles`,
 `--root_submissions` and quota cannot be set up here, and no master redirects (docs/reference/http.md).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

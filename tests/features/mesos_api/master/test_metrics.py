@@ -1,7 +1,5 @@
 """Metrics of a gateway are what the master's tables say."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """A gateway that has just started does not know the access table yet."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.actors.master_parts import changes as change_rows

@@ -1,7 +1,5 @@
 """The operator API: reads, requests to the master, streams of events, and what the cluster cannot do."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

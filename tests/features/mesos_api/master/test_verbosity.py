@@ -1,7 +1,5 @@
 """The logging level calls."""
 
-from __future__ import annotations
-
 from tests.features.mesos_api.mesos_client import Client
 
 

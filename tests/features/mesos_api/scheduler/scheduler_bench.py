@@ -1,7 +1,5 @@
 """The scheduler API alone, and the messages that a master sends it."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

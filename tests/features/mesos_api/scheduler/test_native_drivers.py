@@ -1,7 +1,5 @@
 """Native drivers: libprocess messages in and out, as recorded between Mesos 1.11.0 and its driver."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Offer constraints of SUBSCRIBE and UPDATE_FRAMEWORK."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.mesos_api.conversion.translation import Json

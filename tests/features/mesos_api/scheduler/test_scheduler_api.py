@@ -1,7 +1,5 @@
 """The scheduler API as HTTP clients see it: a gateway's actors between a pretended HTTP server and leader."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

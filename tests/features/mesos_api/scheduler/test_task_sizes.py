@@ -1,7 +1,5 @@
 """A framework's `offer_filters`, and REQUEST."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.mesos_api.conversion.translation import Json

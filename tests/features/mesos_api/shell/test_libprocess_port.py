@@ -1,7 +1,5 @@
 """Messages to libprocess peers, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """The limit on SASL attempts. tests/cluster/interfaces/test_native_protocol.py has the exchange itself."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock

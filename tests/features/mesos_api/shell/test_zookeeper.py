@@ -1,7 +1,5 @@
 """The announcement's node, on a model of the few ZooKeeper requests that are used."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_digest_acl

@@ -1,7 +1,5 @@
 """The installed package has every file of the page, and the page needs no other."""
 
-from __future__ import annotations
-
 import configparser
 import posixpath
 import re

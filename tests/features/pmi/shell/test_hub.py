@@ -1,7 +1,5 @@
 """Only who has a world's key takes part in it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

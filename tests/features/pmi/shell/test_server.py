@@ -1,7 +1,5 @@
 """A node's server and the life of its hub. That of a gang is killed with the last rank, often before it can say so."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """How a provider's programs are run."""
 
-from __future__ import annotations
-
 import pytest
 
 from mesos_actor.features.pools.shell.provider import ProviderError, run_program

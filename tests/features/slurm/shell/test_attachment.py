@@ -1,7 +1,5 @@
 """When `srun` tries a node again, when it gives up, and what it leaves to its shepherd."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """A real keeper, whose commands are shell scripts."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

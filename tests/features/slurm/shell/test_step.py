@@ -1,7 +1,5 @@
 """The tasks of a step on one node."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import subprocess

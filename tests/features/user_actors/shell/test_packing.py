@@ -1,7 +1,5 @@
 """Classes of a script or notebook reach a worker, with the types that only their annotations name."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A worker executes another interpreter only if the program's is really another."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """An agent whose disk is full deletes unused environments, with no more rights than their owner has."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

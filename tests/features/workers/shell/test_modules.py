@@ -1,7 +1,5 @@
 """Which modules travel with calls: those that are not installed."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

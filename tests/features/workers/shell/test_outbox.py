@@ -1,7 +1,5 @@
 """Calls with the same large value have the same parts, and each still unpickles as what was submitted."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import tracemalloc

@@ -5,8 +5,6 @@ workers on that host, expects them to have the version in that file, and deletes
 executor's options with which its workers keep the program's own release, such as an image.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """Who is offered something after silence, and after giving everything back again and again."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from mesos_actor.actors.master_parts.scheduling.offers.backoff import (

@@ -1,7 +1,5 @@
 """The leader shares the tasks of a named demand out evenly, and leaves none out while there is free capacity."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

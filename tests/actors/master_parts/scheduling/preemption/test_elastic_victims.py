@@ -1,7 +1,5 @@
 """Which tasks in a leader's tables may yield."""
 
-from __future__ import annotations
-
 from mesos_actor.actors.master_parts.scheduling.preemption.candidates import VictimCandidate
 from mesos_actor.actors.master_parts.scheduling.preemption.elastic_victims import ElasticTasks
 from mesos_actor.actors.master_parts.scheduling.snapshot import Snapshot

@@ -1,7 +1,5 @@
 """A plan chooses many small victims as it would one at a time but in few steps, and kills them in several passes."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Declared demand, and the bound on waiting."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """What a framework declined, and for how long."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The order and the cost of a user's queue, and past use."""
 
-from __future__ import annotations
-
 import random
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Quotas in the scheduler core: limits, headroom and order, by example and against sums that are taken from scratch."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

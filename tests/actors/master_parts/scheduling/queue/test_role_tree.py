@@ -1,7 +1,5 @@
 """The tree of roles: order, virtual leaves, exact shares."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

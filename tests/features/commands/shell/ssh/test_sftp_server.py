@@ -1,7 +1,5 @@
 """OpenSSH's sftp against our server, which a task uses only if it lacks OpenSSH's own."""
 
-from __future__ import annotations
-
 import os
 import random
 import shlex

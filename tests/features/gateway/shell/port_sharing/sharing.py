@@ -1,7 +1,5 @@
 """A shared port whose process is a thread of the test, before a master that the test plays."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

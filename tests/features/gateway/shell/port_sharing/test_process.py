@@ -1,7 +1,5 @@
 """The process of a shared port: each connection reaches who speaks its protocol, and silent ones are bounded."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The relay: every byte arrives in order, ends are passed on, and an end that takes nothing holds up its peer."""
 
-from __future__ import annotations
-
 import select
 import socket
 import struct

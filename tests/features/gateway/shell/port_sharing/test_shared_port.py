@@ -1,7 +1,5 @@
 """A master's end of its shared port, the gateway's end, and the process between them, which may be killed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -300,8 +300,6 @@ class SlurmJob(Batch):
             raise InvalidInput("this is no job of sbatch or srun; submit it with sbatch or srun")
         self.request = request
         self._poll_s = MIN_POLL_S
-        if request.earlier_ids:  # an older host would give the script another id
-            self.addition = "requeueing a job that has ended"
 
     def on_start(self) -> None:
         if self.request.earlier_ids:  # listings read only what the scheduler has written, and not the submission

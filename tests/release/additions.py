@@ -9,9 +9,7 @@ import msgspec
 
 from tests.release.promises import OPTIONAL, Interface, owner_of, reachable, without_defaults
 
-GUARDED: dict[str, str] = {
-    "protocol.Fault kind 'handed-files'": "test_files_between_steps_wait_for_the_end_of_an_upgrade",
-}
+GUARDED: dict[str, str] = {}
 """The lines of `new_values` for this release, each with the test which shows that the previous release never gets that
 value. `ADDITIONS` cannot hold a value back, so a new field is usually simpler."""
 

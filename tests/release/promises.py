@@ -114,8 +114,6 @@ CHANGED_DEFAULTS: dict[tuple[str, str], tuple[str, str]] = {}
 The compatibility page names each."""
 UNREAD_FIELDS = {
     ("jobs.Submission", "has_new_defaults"): "always true, and last read by 0.6",
-    ("user_actors.Assignment", "code"): "always empty",
-    ("user_actors.Report", "has_code"): "always false",
     ("protocol.AdmitAgent", "inherits_cordon"): "always true, and last read by 0.6",
     ("protocol.ForgetAgents", "retires_keys"): "always true, and last read by 0.6",
 }

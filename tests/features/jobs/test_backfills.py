@@ -14,8 +14,7 @@ from mesos_actor.features.jobs import cron_runs
 from mesos_actor.features.jobs.cron import MAX_QUEUED_RUNS
 from mesos_actor.features.jobs.cron_runs import FinishedRecord, FinishedTimes
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
-from mesos_actor.features.jobs.specs.cron import CronTiming, cron_spec
-from mesos_actor.protocol import releases
+from mesos_actor.features.jobs.specs.cron import CronTiming
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.clients import Instruct
@@ -186,12 +185,6 @@ def test_a_file_without_a_zone_keeps_the_stored_zone() -> None:
     sim, job = started(time_zone="Asia/Tokyo")
 
     assert instruct(sim, job, "apply", spec=spec(2))["time_zone"] == "Asia/Tokyo"
-
-
-def test_a_queue_and_notices_of_every_run_wait_for_the_end_of_an_upgrade() -> None:
-    assert releases.find_addition(cron_spec(spec(notify="ann", notify_every_run=True))) == "notify_every_run"
-    assert releases.find_addition(cron_spec(spec(overlap="queue"))) == 'overlap = "queue"'
-    assert releases.find_addition(cron_spec(spec(overlap="skip"))) == ""
 
 
 def test_finished_times_are_exact_across_a_new_schedule_until_they_are_too_scattered(

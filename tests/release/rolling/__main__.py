@@ -36,7 +36,7 @@ from tests.rig.premises import HOST_CPUS, describe_machine
 
 CANNOT_RUN_HERE = 3
 VM_LIMIT_S = 1_800
-PREVIOUS_COMMIT = "db776e005"
+PREVIOUS_COMMIT = "3e9471179"
 TRAINING = 'cat out/state || { echo "from $RIG_HOST" > out/state; echo begun; sleep infinity; }; echo "on $RIG_HOST"'
 """The first attempt saves a state and waits to be stopped. An attempt that finds the state prints it, and ends."""
 WITH_CHECKPOINT = ("--checkpoint", "out", *SMALL, "--", TRAINING)

@@ -16,10 +16,12 @@ from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.hosting.submission import SUBMISSION, Submission, read_state
 from mesos_actor.features.jobs.specs import task_shape
 from mesos_actor.features.jobs.specs.conversion import convert
+from mesos_actor.features.jobs.specs.cron import CronTiming
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import OperationId, Role, TaskId
+from mesos_actor.protocol.messages.access import AccessRule
 from mesos_actor.protocol.messages.clients import FinishUpgrade, SetRoleWeight
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import AgentInfo
@@ -277,6 +279,16 @@ def test_a_newer_host_that_is_away_calls_for_no_upgrade() -> None:
     sim.agents[0].crash()
     sim.run(3)
     assert f"1 master lacks release {NEW}" not in titles(sim)
+
+
+def test_a_new_value_of_an_old_key_is_an_addition(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        releases, "ADDED_VALUES", {"AccessRule": ("rights", "kill"), "CronTiming": ("overlap", "queue")}
+    )
+
+    assert releases.find_addition([AccessRule("ann", rights=("view", "kill"))]) == 'rights = "kill"'
+    assert releases.find_addition(CronTiming(schedule="@daily", overlap="queue")) == 'overlap = "queue"'
+    assert releases.find_addition([AccessRule("ann", rights=("view",)), CronTiming(schedule="@daily")]) == ""
 
 
 def test_releases_are_not_compared_as_decimals() -> None:

@@ -10,7 +10,6 @@ from mesos_actor.features.job_client.shell.submitting.file_variables import File
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import MAX_HANDED_FOLDERS, batch_spec
-from mesos_actor.protocol import releases
 
 
 def steps(maker=None, reader=None, **keys):
@@ -82,11 +81,6 @@ def test_a_mistake_has_the_line_on_which_its_key_is_written(default: str, own: s
 
     with pytest.raises(InvalidInput, match=f"^b.toml:{line}: "):
         read()
-
-
-def test_files_between_steps_wait_for_the_end_of_an_upgrade() -> None:
-    assert releases.find_addition(batch_spec(steps())) == "hand_on"
-    assert releases.find_addition(batch_spec({"name": "b", "defaults": {"shell": "x"}, "task": [{"name": "t"}]})) == ""
 
 
 def test_a_variable_is_refused_where_an_item_would_replace_a_part_of_it() -> None:

@@ -2,10 +2,10 @@
 module: masters of other releases use its name in the commands that agents run.
 """
 
-from mesos_actor.features.workers.shell.bootstrap import enter
+from mesos_actor.features.user_actors.shell.interpreter import enter_environment
 lazy from mesos_actor.features.user_actors.shell.worker import main
 
 if __name__ == "__main__":
-    enter("mesos_actor.actor_worker")
+    enter_environment("mesos_actor.actor_worker")
 
     main()

@@ -27,6 +27,7 @@ from mesos_actor.features.user_actors.frames import (
     joined,
     split_layout,
 )
+from mesos_actor.features.user_actors.stored_code import is_refusal
 from mesos_actor.features.workers.values import MAX_VALUE_BYTES, Outbox, Parcel
 
 TICK_S = 0.05
@@ -277,7 +278,7 @@ class Caller:
                 lost.append(channel)
             if not channel.session and (why := _why_waiting(channel)) != channel.reported:
                 is_overdue = not channel.reported and now_s - channel.since_s > REPORT_S
-                if is_overdue or (channel.location is not None and channel.location.is_building):
+                if is_overdue or _will_take_long(channel.location):
                     channel.reported = why
                     self._host.log(f"calls wait for the actor {channel.name}: {why}")
         self._look_up(lost, now_s)
@@ -457,6 +458,10 @@ class Caller:
         if on_end is not None:
             self.pending -= 1
             on_end(outcome, data)
+
+
+def _will_take_long(location: Location | None) -> bool:
+    return location is not None and (location.is_building or is_refusal(location.info.reason))
 
 
 def _why_over(location: Location) -> str:

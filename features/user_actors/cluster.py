@@ -43,9 +43,11 @@ from mesos_actor.features.user_actors.frames import (
     Location,
     Outcome,
     Spec,
+    encode,
     split_layout,
     with_layout,
 )
+from mesos_actor.features.user_actors.stored_code import BYTE_CODE, THIS_PYTHON, Code, Python, decode_code
 from mesos_actor.features.workers.environment import Environment, surroundings_of
 from mesos_actor.features.workers.values import Handle, Outbox, Parcel
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
@@ -87,6 +89,8 @@ class Packed(NamedTuple):
     modules: str = ""
     workdir: str = ""
     source_digest: str = ""
+    why_bound: str = ""
+    """Why the code starts only on this version of Python; empty if it starts on later ones too."""
 
 
 class ClassTable:
@@ -95,13 +99,14 @@ class ClassTable:
     def __init__(self) -> None:
         self._classes: list[type[Actor]] = []
 
-    def code_of(self, kind: type[Actor]) -> bytes:
+    def code_of(self, kind: type[Actor], python: Python = THIS_PYTHON) -> bytes:
+        """Return an encoded `Code` that holds the class's number, as if it were byte code of that Python."""
         if kind not in self._classes:
             self._classes.append(kind)
-        return b"%d" % self._classes.index(kind)
+        return encode(Code(python, b"", BYTE_CODE + b"%d" % self._classes.index(kind)))
 
     def load(self, code: bytes) -> type[Actor]:
-        return self._classes[int(code)]
+        return self._classes[int(decode_code(code).pickles.removeprefix(BYTE_CODE))]
 
 
 class BaseCluster(abc.ABC):
@@ -145,8 +150,8 @@ class BaseCluster(abc.ABC):
         """Start `kind(*args)` as an actor, and return its address as soon as the supervisor has recorded it.
 
         If an actor of this class has the `name` already, with the same code and arguments, returns that actor and
-        changes nothing. If one with the name has failed, or was stopped with `keep_state`, the new actor gets its
-        state. `group` adds the actor to a group.
+        changes nothing. If one with the name has failed, waits for another version of Python, or was stopped with
+        `keep_state`, the new actor gets its state. `group` adds the actor to a group.
 
         Example:
             counter = cluster.spawn(Counter, name="visits", cpus=0.5, detached=True)
@@ -335,7 +340,12 @@ class BaseCluster(abc.ABC):
         task, environment = self._admit(task_keys(kind, options))
         description, image, requirements = environment
         spec, parcel = checked_spec(kind, args, group, self.identity, options, task, self._codec, outbox)
-        code, modules, workdir, source_digest = self._pack(kind, task, environment)
+        code, modules, workdir, source_digest, why_bound = self._pack(kind, task, environment)
+        if why_bound and options.get("detached"):
+            self._write_log(
+                f"{kind.__name__} is stored as byte code only, because {why_bound}. On hosts with another version of "
+                "Python, the actor will keep its state and wait for a new spawn"
+            )
         if source_digest:
             spec.fingerprint[f"code {COMPILER} source"] = source_digest
         spec = msgspec.structs.replace(

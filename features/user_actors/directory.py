@@ -17,6 +17,7 @@ from mesos_actor.features.jobs.ends import OWN_ENDS, AttemptEnd
 from mesos_actor.features.user_actors import frames
 from mesos_actor.features.user_actors.frames import TENURE_S, ActorInfo, LaneAddress, Location, Spec, encode
 from mesos_actor.features.user_actors.state import record_bytes
+from mesos_actor.features.user_actors.stored_code import decode_code, is_refusal
 from mesos_actor.features.workers.environment import Environment, digest_of, image_hint, with_modules
 from mesos_actor.protocol.durations import rounded_up
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
@@ -41,6 +42,12 @@ FIRST_BACKOFF_S = 0.1
 """The delay of the second restart within the period, which doubles with each further one."""
 MAX_BACKOFF_S = 10.0
 """The longest delay of the exponential back-off between an actor's restarts."""
+MAX_REFUSAL_BACKOFF_S = 600.0
+"""The longest delay before an actor that workers have refused for its Python tries again. The delays begin at a second,
+and double."""
+MAX_REFUSERS = 10
+"""The number of hosts that have refused an actor, and that its next attempt avoids. It suffices to reach the longest
+delay."""
 MAX_TOKENS = 200
 """The number of requests that are remembered, to ignore their repetitions."""
 MAX_REMEMBERED = 200
@@ -103,6 +110,11 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     def is_wanted(self) -> bool:
         return self.fate in ("", "restart")
 
+    @property
+    def waits_for_python(self) -> bool:
+        """Whether the last worker that answered has refused the actor's code; see stored_code.py."""
+        return self.is_wanted and is_refusal(self.reason)
+
 
 class Directory:
     """The supervisor's table of a namespace's actors, with their state and restart rules. It starts from the records
@@ -122,6 +134,8 @@ class Directory:
         self.away: dict[str, str] = {}
         """Task id -> why it is in doubt, for the incarnations whose hosts are unreachable. Each stays the current one
         until another host has capacity for the next, so that its own host can return with it."""
+        self.refusers: dict[str, list[str]] = {}
+        """Name -> the agents of the latest attempts of an actor that waits for its Python."""
         self._order = max((entry.order for entry in self.entries.values()), default=0)
         self._tokens = msgspec.msgpack.decode(kept.get(_TOKENS, b"\x90"), type=list[str])
         #: Name -> the keys of its state with their sizes.
@@ -203,7 +217,7 @@ class Directory:
 
     def _spawn(self, request: frames.Spawn, now_s: float) -> None:
         spec = request.spec
-        names = [name for name in dict.fromkeys(request.names) if self._is_free(name, request.spec)]
+        names = [name for name in dict.fromkeys(request.names) if self._is_free(name, request)]
         _check_variables(spec.env)
         if problem := secrets_error(spec.secrets):
             raise InvalidInput(f"secrets: {problem}")
@@ -230,6 +244,8 @@ class Directory:
             self.waits_for.pop(name, None)
             self._ended.pop(name, None)
             old = self.entries.pop(name, None)
+            if self.refusers.pop(name, None) and old is not None and not old.is_unconfirmed:
+                self._not_before_s.pop(name, None)
             self._order += 1
             new = Entry(
                 name=name, life=request.token[:8], order=self._order, spec=spec, code=code, modules=request.modules
@@ -254,18 +270,47 @@ class Directory:
         self._put(_CODE + digest, data)
         return digest
 
-    def _is_free(self, name: str, spec: Spec) -> bool:
+    def _is_free(self, name: str, request: frames.Spawn) -> bool:
+        """Whether a `spawn` makes a new actor with this name, which then gets what state the name has."""
+        spec = request.spec
         old = self.entries.get(name)
-        if old is not None and old.is_wanted and old.spec.class_name != spec.class_name:
+        if old is None:
+            return True
+        if old.is_wanted and old.spec.class_name != spec.class_name:
             raise InvalidInput(f"name: {name!r} is a {old.spec.class_name}, not a {spec.class_name}; stop it first")
-        if old is not None and (self._is_orphaned(old) if old.is_wanted else old.agent_id):
+        if self._is_orphaned(old) if old.is_wanted else old.agent_id:
             raise Unavailable(f"the actor {name} is still stopping")
-        if old is not None and old.is_wanted and (differences := _differences(old.spec, spec)):
+        if not old.is_wanted:
+            return True
+
+        if old.waits_for_python and spec.owner and not old.spec.owner:
+            raise InvalidInput(
+                f"detached: the actor {name!r} is detached, and waits for a new spawn; give detached=True, "
+                "or else its state would end with this program"
+            )
+        differences = _differences(old.spec, spec)
+        if old.waits_for_python or (not differences and self._is_outdated_by(old, request)):
+            if old.agent_id:
+                raise Unavailable(f"a worker is trying to start the actor {name}")
+            return True
+        if differences:
             raise InvalidInput(
                 f"name: the actor {name!r} exists with other {differences}; replace it after "
                 f"cluster.stop({name!r}, keep_state=True), or use it as it is with cluster.lookup({name!r})"
             )
-        return old is None or not old.is_wanted
+        return False
+
+    def _is_outdated_by(self, old: Entry, request: frames.Spawn) -> bool:
+        """Whether an actor does not run, and has no portable form for the request's later Python. Just after an
+        upgrade no worker has refused it yet, and a program that got the old actor might wait for that actor in vain."""
+        stored = self._records[_CODE + old.code]
+        if old.name in self._addresses or stored == request.code or (request.spec.owner and not old.spec.owner):
+            return False
+        try:
+            code, new_code = decode_code(stored), decode_code(request.code)
+        except msgspec.DecodeError as error:
+            raise InvalidInput(f"code: {error}") from None
+        return code.python < new_code.python and not code.portable
 
     def _is_orphaned(self, entry: Entry) -> bool:
         """Whether an ancestor is ending, so that the actor is about to be stopped."""
@@ -368,6 +413,10 @@ class Directory:
         self._not_before_s[entry.name] = now_s + TENURE_S + TENURE_MARGIN_S
         if message.address is not None:
             self._addresses[entry.name] = message.address
+            self.refusers.pop(entry.name, None)
+            if entry.waits_for_python:
+                entry.reason = ""
+                self._save(entry)
             return frames.Grant(message.task_id, message.sent_s, commit)
         if entry.spec.time_limit_s and not entry.ends_s:
             entry.ends_s = now_s + entry.spec.time_limit_s
@@ -431,22 +480,34 @@ class Directory:
         """Apply the actor's supervision to the end of its incarnation. `is_confirmed`: its agent has seen the end."""
         entry = self.launched.pop(task_id)
         self.away.pop(task_id, None)
+        agent_id = entry.agent_id
         entry.epoch = entry.epoch + 1
         entry.is_unconfirmed = not is_confirmed
         entry.agent_id = entry.hostname = entry.executor_id = entry.escalation = ""
         self.waits_for.pop(entry.name, None)
-        if self._addresses.pop(entry.name, None) is None and end is AttemptEnd.FAILED:
+        if self._addresses.pop(entry.name, None) is None and end is AttemptEnd.FAILED and not is_refusal(reason):
             reason += image_hint(entry.spec.image)
         self._put(_COMMIT + entry.name, None)
         if is_confirmed:
             self._not_before_s.pop(entry.name, None)
         if entry.fate == "restart":
             entry.fate = ""
+        elif not entry.fate and is_refusal(reason):
+            entry.reason = reason[:MAX_REASON_CHARS]
+            self._wait_for_python(entry, agent_id, now_s)
         elif not entry.fate:
             entry.reason = reason[-MAX_REASON_CHARS:]
             self._supervise(entry, end, now_s)
         self._settle(entry)
         self._stop(frames.Stop("", owner=task_id), f"its parent {entry.name} has ended")
+
+    def _wait_for_python(self, entry: Entry, agent_id: str, now_s: float) -> None:
+        """The actor has not begun, so neither its restart rules nor its group nor its parent are concerned. It tries
+        again, since another host may have its Python, or this host may get it."""
+        refusers = self.refusers.get(entry.name, [])
+        delay_s = min(MAX_REFUSAL_BACKOFF_S, 2.0 ** len(refusers))
+        self._not_before_s[entry.name] = max(now_s + delay_s, self._not_before_s.get(entry.name, 0))
+        self.refusers[entry.name] = [*refusers, agent_id][-MAX_REFUSERS:]
 
     def _supervise(self, entry: Entry, end: AttemptEnd, now_s: float) -> None:
         spec = entry.spec
@@ -513,6 +574,7 @@ class Directory:
         self._ended |= dict.fromkeys(entry.name for entry in ended)
         for entry in [self.entries[name] for name in list(self._ended)[:-MAX_REMEMBERED]]:
             del self.entries[entry.name], self._state[entry.name], self._ended[entry.name]
+            self.refusers.pop(entry.name, None)
             self.waits_for.pop(entry.name, None)
             if not entry.is_unconfirmed:
                 self._not_before_s.pop(entry.name, None)
@@ -535,6 +597,10 @@ class Directory:
         elif entry.epoch > 1:
             latest_task_id = f"{name}.{entry.life}.{entry.epoch - 1}"
 
+        reason = entry.reason
+        if not entry.waits_for_python:  # otherwise each attempt would hide what the user must do
+            reason = (entry.is_wanted and self.waits_for.get(name)) or self.away.get(entry.task_id) or reason
+
         info = ActorInfo(
             name,
             _state_of(entry, address is not None),
@@ -542,7 +608,7 @@ class Directory:
             entry.spec.group or "",
             entry.hostname,
             entry.epoch - 1 if entry.is_wanted or entry.agent_id else max(0, entry.epoch - 2),
-            (entry.is_wanted and self.waits_for.get(name)) or self.away.get(entry.task_id) or entry.reason,
+            reason,
             latest_task_id,
             sum(self._state[name].values()),
         )
@@ -608,7 +674,7 @@ def _rules(spec: Spec) -> tuple[str, int, float]:
 
 
 def _state_of(entry: Entry, is_up: bool) -> Literal["pending", "starting", "running", "stopping", "stopped", "failed"]:
-    if entry.agent_id:
+    if entry.agent_id and not entry.waits_for_python:
         if entry.fate:
             return "stopping"
         if is_up:

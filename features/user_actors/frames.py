@@ -210,18 +210,6 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
         return msgspec.structs.replace(self, layout=b"", fingerprint={})
 
 
-class Code(Struct, frozen=True):
-    """An actor's code, as `packing.pack` makes it."""
-
-    python: tuple[int, int]
-    archive: bytes
-    """Unused and empty. The previous release requires the field."""
-    pickles: bytes
-    """The class, then lists of (function or class, the names in its annotations), ending with an empty list."""
-    cwd: bytes = b""
-    """The working directory of the program."""
-
-
 class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
     """A request to the supervisor to start those of these actors that do not run. A repeated `token` changes
     nothing.

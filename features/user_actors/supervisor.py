@@ -20,7 +20,7 @@ from mesos_actor.features.workers.environment import BUILDING, Environment, dige
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.message_sizes import MAX_TASKS_BYTES
-from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_SHAPES_PER_ROLE
+from mesos_actor.protocol.messages.bounds import MAX_FEW, MAX_ID_CHARS, MAX_SHAPES_PER_ROLE
 from mesos_actor.protocol.messages.clients import Needs, QueryResult
 from mesos_actor.protocol.messages.jobs import Fault, Pending, Progress
 from mesos_actor.protocol.messages.scheduler import Instruction
@@ -234,7 +234,7 @@ class ActorSupervisor(BuiltInFramework):
             return
         self._declared = names
 
-        kinds = _by_kind(waiting)
+        kinds = self._by_kind(waiting)
         self._turns = [key for key in dict.fromkeys([*self._turns, *kinds]) if key in kinds]
         demands = (pair for key in self._turns[:MAX_KINDS] for pair in self._demands_of(key, kinds[key]))
         self.request_demand(with_constraints(demands))
@@ -249,14 +249,27 @@ class ActorSupervisor(BuiltInFramework):
             self._waits.stop()
             self._waits.watch(FIRST_LOOK_S)
 
+    def _by_kind(self, entries: Iterable[Entry]) -> dict[str, deque[Entry]]:
+        """Group the actors that are alike to the leader, by the key of their demand."""
+        kinds: dict[str, deque[Entry]] = {}
+        for entry in entries:
+            spec = entry.spec
+            refusers = sorted(set(self.directory.refusers.get(entry.name, ())))
+            kind = (spec.resources, spec.constraints, spec.group, spec.shared and _process_key(entry), refusers)
+            kinds.setdefault(digest_of(encode(kind)), deque()).append(entry)
+        return kinds
+
     def _demands_of(self, key: str, entries: Sequence[Entry]) -> Iterator[tuple[Demand, list[Constraint]]]:
         """Yield the demands of actors of one kind, each with its constraints."""
         spec = entries[0].spec
         launched = [entry for task_id, entry in self.directory.launched.items() if task_id not in self.directory.away]
         demand = Demand(Role(self.roles[0]), spec.resources + WORKER_RESOURCES, len(entries), key=key)
-        if spec.group:  # the leader cannot tell a member by its task's id
-            peers = tuple(AgentId(entry.agent_id) for entry in launched if entry.spec.group == spec.group)
-            demand = msgspec.structs.replace(demand, spread=True, group=key, absent_peers=peers)
+        # The leader cannot tell a member by its task's id. Spreading also leads away from the hosts that have refused.
+        peers = self.directory.refusers.get(entries[0].name, [])
+        if spec.group:
+            peers = peers + [entry.agent_id for entry in launched if entry.spec.group == spec.group]
+        if spec.group or peers:
+            demand = msgspec.structs.replace(demand, spread=True, group=key, absent_peers=tuple(map(AgentId, peers)))
         constraints = [parse_constraint(text) for text in spec.constraints]
         yield demand, constraints
 
@@ -291,7 +304,7 @@ class ActorSupervisor(BuiltInFramework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         sites = [_Site(offer, self.directory) for offer in offers]
-        kinds = _by_kind(self._waiting())
+        kinds = self._by_kind(self._waiting())
         # A shared actor may be assigned twice. Joining a worker is the second choice, or no group would spread.
         assignments = [(key, count, site) for site in sites for key, count in site.offer.assigned]
         for key, count, site in sorted(assignments, key=lambda each: each[0].endswith(BESIDE_WORKER)):
@@ -319,25 +332,21 @@ class ActorSupervisor(BuiltInFramework):
         entries = self.directory.entries.values()
         waiting = [*self.directory.replaceable(now_s), *self.directory.startable(now_s)]
         sizes = Counter(map(self._needs_of, waiting)).most_common(MAX_SHAPES)
-        running = len(self.directory.launched) - len(self.directory.away)
+        present = (entry for task_id, entry in self.directory.launched.items() if task_id not in self.directory.away)
+        running = sum(not entry.waits_for_python for entry in present)
+
+        faults = [Fault("unplaced", len(waiting))] if waiting else []
+        if refused := [entry for entry in entries if entry.waits_for_python]:
+            text = f"{refused[0].name} waits, because {refused[0].reason}"
+            faults.append(Fault("held-back", len(refused), text=text[:MAX_ID_CHARS]))
         return Progress(
             wanted=sum(entry.is_wanted for entry in entries),
             running=running,
             ready=running,
             failed=sum(entry.fate == "failed" for entry in entries),
             pending=tuple(Pending("", count, needs.resources, needs.constraints) for needs, count in sizes),
-            faults=(Fault("unplaced", len(waiting)),) if waiting else (),
+            faults=tuple(faults),
         )
-
-
-def _by_kind(entries: Iterable[Entry]) -> dict[str, deque[Entry]]:
-    """Group the actors that are alike to the leader, by the key of their demand."""
-    kinds: dict[str, deque[Entry]] = {}
-    for entry in entries:
-        spec = entry.spec
-        kind = (spec.resources, spec.constraints, spec.group, spec.shared and _process_key(entry))
-        kinds.setdefault(digest_of(encode(kind)), deque()).append(entry)
-    return kinds
 
 
 def _process_key(entry: Entry) -> bytes:

@@ -66,6 +66,7 @@ class Platform(Dialer, Protocol):
     def address(self) -> LaneAddress: ...
 
     def reply(self, peer: bytes, frame: bytes) -> None: ...
+    def refusal_of(self, code: bytes) -> str: ...
     def load(self, code: bytes) -> type[Actor]: ...
     def pack(self, kind: type[Actor]) -> bytes: ...
     def describe(self, error: BaseException) -> str: ...
@@ -313,14 +314,22 @@ class Incarnation:
             self._repeat_s = FIRST_REPEAT_S
             self._mailbox.forget_silent(self._now_s)
         elif self._turns is None and grant.start is not None:
-            self.state = DurableState(grant.start.records, self.assignment.epoch, grant.start.stores_layouts)
-            self._turns = Turns(self.assignment.name, self._rng, self.state, self._mailbox, self)
-            if self._observer is not None:
-                self._observer.on_loaded(self)
-            arguments = with_layout(grant.start.layout, grant.start.arguments)
-            self._turns.start(partial(self._platform.load, grant.start.code), arguments)
-            self._repeat_s = FIRST_REPEAT_S
-            self._report()
+            self._begin(grant.start)
+
+    def _begin(self, start: frames.Start) -> None:
+        # A refusal comes before any report has the address, so no caller takes the actor for running.
+        if refusal := self._platform.refusal_of(start.code):
+            self._ending = (TaskState.FAILED, refusal)
+            self._close(refusal)
+            return
+
+        self.state = DurableState(start.records, self.assignment.epoch, start.stores_layouts)
+        self._turns = Turns(self.assignment.name, self._rng, self.state, self._mailbox, self)
+        if self._observer is not None:
+            self._observer.on_loaded(self)
+        self._turns.start(partial(self._platform.load, start.code), with_layout(start.layout, start.arguments))
+        self._repeat_s = FIRST_REPEAT_S
+        self._report()
 
     # -- for the caller and the turns ---------------------------------------------------------------------------------
 

@@ -1,8 +1,9 @@
-"""Invariants of users' actors: one incarnation runs at a time, calls run once and in order, no commit is lost, and no
-child outlives its parent.
+"""Invariants of users' actors: one incarnation runs at a time, calls run once and in order, no commit is lost, no
+child outlives its parent, and no byte code runs on another Python.
 """
 
 from mesos_actor.features.user_actors.frames import PROGRAM, WireCall
+from mesos_actor.features.user_actors.stored_code import Python
 from mesos_actor.features.user_actors.supervisor import ActorSupervisor
 from mesos_actor.features.user_actors.worker import Incarnation
 from mesos_actor.simulation.cluster.cluster import SimCluster
@@ -27,6 +28,11 @@ class ActorInvariants:
         #: The values after the latest incarnation's last confirmed commit, and after each later turn that wrote.
         self._candidates: dict[Life, list[dict[str, bytes]]] = {}
         sim.user_actors.observer = self
+        sim.user_actors.on_load = self._check_python
+
+    def _check_python(self, machine: str, python: Python) -> None:
+        if python != self._sim.user_actors.python_of(machine):
+            self._fail("byte-code-needs-its-python", f"a worker on {machine} loads byte code of Python {python}")
 
     def on_call(self, incarnation: Incarnation, channel: str, call: WireCall) -> None:
         handler, _, number, retry_epoch = call

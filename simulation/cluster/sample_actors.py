@@ -4,13 +4,14 @@ have persisted.
 
 import contextlib
 import random
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Any
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.features.user_actors.api import Actor, ActorError, Answer, OutcomeUnknown, Ref
 from mesos_actor.features.user_actors.client import OnAnswer
-from mesos_actor.features.user_actors.frames import Location, Stop
+from mesos_actor.features.user_actors.frames import Locate, Location, Stop
+from mesos_actor.features.user_actors.stored_code import is_refusal
 from mesos_actor.features.user_actors.supervisor import NamespaceSpec
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import Address
@@ -83,19 +84,47 @@ class ActorUser(SimProgram):
         else:
             self._world.schedule.at(self._world.now_us + PACE_US, self._resume, following)
 
-    def _play(self, step: UseActors, rng: random.Random) -> Iterator[Sequence[Answer[Any]]]:
-        """Yield the answers that must have arrived before the program goes on."""
+    def _spawn_root(self, step: UseActors, name: str | None) -> Generator[Sequence[Answer[Any]], None, Ref[Ancestor]]:
         while True:
-            root = self.spawn(Ancestor, 2, step.shared, mem=8, shared=step.shared, max_restarts=1_000)
+            root = self.spawn(Ancestor, 2, step.shared, name=name, mem=8, shared=step.shared, max_restarts=1_000)
             yield self._requests
             try:
                 self._requests.pop().result()
-                break
+                return root
             except InvalidInput as error:
                 if not any(refusal in str(error) for refusal in PASSING_REFUSALS):
                     raise
+
+    def _locate(self, name: str) -> Generator[Sequence[Answer[Any]], None, Location]:
+        self._request(Locate((name,), self.identity))
+        yield self._requests
+        location: Location = self._requests.pop().result()[0]
+        return location
+
+    def _upgrade_python(self, step: UseActors, root: Ref[Ancestor]) -> Iterator[Sequence[Answer[Any]]]:
+        """Let the actor restart on a later Python, and take it over. The calls that are under way wait meanwhile."""
+        major, minor = self._actors.python
+        self._actors.python = (major, minor + 1)
+        root.tell(Ancestor.crash, 0)
+
+        location = yield from self._locate(root.name)
+        while not (is_refusal(location.info.reason) or location.is_over):
+            location = yield from self._locate(root.name)
+        if location.info.state != "pending":
+            raise InvariantViolation(f"actors-outlive-their-python: {root.name} does not wait: {location.info}")
+
+        yield from self._spawn_root(step, root.name)
+        new = yield from self._locate(root.name)
+        if is_refusal(new.info.reason) or (location.info.state_bytes and not new.info.state_bytes):
+            raise InvariantViolation(f"actors-outlive-their-python: a spawn has turned {location.info} into {new.info}")
+
+    def _play(self, step: UseActors, rng: random.Random) -> Iterator[Sequence[Answer[Any]]]:
+        """Yield the answers that must have arrived before the program goes on."""
+        root = yield from self._spawn_root(step, None)
         calls: list[Answer[Any]] = []
         for number in range(step.calls):
+            if step.upgrades_python and number == step.calls // 2:
+                yield from self._upgrade_python(step, root)
             calls.append(root.options(retry=rng.random() < 0.5).ask(Ancestor.append, number, rng.randrange(3)))
             if rng.random() < 0.15:
                 root.tell(Ancestor.crash, rng.randrange(3))

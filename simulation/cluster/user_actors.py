@@ -17,6 +17,7 @@ from mesos_actor.features.user_actors.cluster import BaseCluster, ClassTable, Pa
 from mesos_actor.features.user_actors.codec import name_of
 from mesos_actor.features.user_actors.frames import TENURE_S, LaneAddress, Outcome
 from mesos_actor.features.user_actors.shell.threads import make_array
+from mesos_actor.features.user_actors.stored_code import THIS_PYTHON, Python, decode_code, refusal_of
 from mesos_actor.features.user_actors.supervisor import WORKER, NamespaceSpec
 from mesos_actor.features.user_actors.turns import Promise
 from mesos_actor.features.user_actors.worker import ActorExecutor, Observer, Worker
@@ -48,7 +49,7 @@ ANSWER_S = 300.0
 
 class SimLane:
     """The simulated port through which a process on `machine` sends frames directly to the workers of users' actors. A
-    partition between two machines also stops these frames. A partition between two machines also stops them.
+    partition between two machines also stops these frames.
 
     `on_frame` gets the sender's node and the message, and posts an event for the actor `mailbox`.
     """
@@ -100,8 +101,17 @@ class _Platform(SimLane):
         super().__init__(actors, host, "executor", self._post_frame)
         self.executor = ActorExecutor(lambda _executor, _assignment: self, actors.observer)
         self.address = LaneAddress(host.node)
-        self.load = actors.classes.load
-        self.pack = actors.classes.code_of
+        self._machine = host.name.rpartition("-executor")[0]
+
+    def refusal_of(self, code: bytes) -> str:
+        return refusal_of(decode_code(code), self._actors.python_of(self._machine), self._machine)
+
+    def load(self, code: bytes) -> type[Actor]:
+        self._actors.on_load(self._machine, decode_code(code).python)
+        return self._actors.classes.load(code)
+
+    def pack(self, kind: type[Actor]) -> bytes:
+        return self._actors.classes.code_of(kind, self._actors.python_of(self._machine))
 
     def _post_frame(self, node: str, message: LaneFrame) -> None:
         if message.is_reply:
@@ -153,6 +163,11 @@ class SimActors:
         self.world = world
         self.classes = ClassTable()
         self.observer: Observer | None = None
+        self.on_load: Callable[[str, Python], None] = lambda _machine, _python: None
+        """Observes that a worker loads byte code: on which machine, and of which Python."""
+        self.python = THIS_PYTHON
+        """The Python of all programs and hosts, except for those in `other_pythons`. No class has a source here."""
+        self.other_pythons: dict[str, Python] = {}
         self.programs: list[SimProgram] = []
         self.tenure_us = round(TENURE_S * SECOND_US)
         #: Node -> the machine on which its process runs.
@@ -168,6 +183,10 @@ class SimActors:
         self._machines[host.node] = host.name.rpartition("-executor")[0]
         self._workers = [*(worker for worker in self._workers if worker[1].up), (platform.executor, host)]
         return platform.executor
+
+    def python_of(self, machine: str) -> Python:
+        """Return the Python of an agent's host, or of a program."""
+        return self.other_pythons.get(machine, self.python)
 
     def add_program(self, program: SimProgram) -> None:
         """Record a program whose host has started."""
@@ -277,7 +296,7 @@ class SimProgram(BaseCluster):
             self._post(lambda client: client.submit(self._calls))
 
     def _pack(self, kind: type[Actor], task: object, wanted: object) -> Packed:
-        return Packed(self._actors.classes.code_of(kind))
+        return Packed(self._actors.classes.code_of(kind, self._actors.python_of(self.name)))
 
     def _put(self, value: Any) -> Handle:
         return put(value, self._outbox)

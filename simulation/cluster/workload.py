@@ -405,10 +405,13 @@ class UseActors(Step, frozen=True):
         at_us: When, in microseconds since the start.
         calls: The number of calls.
         shared: Whether the actors may share a worker.
+        upgrades_python: Whether the hosts get a later Python after half of the calls. The program then spawns the actor
+            again, as soon as the actor says that it waits for that.
     """
 
     calls: int = 30
     shared: bool = False
+    upgrades_python: bool = False
 
 
 class Sbatch(Step, frozen=True):

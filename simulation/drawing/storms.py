@@ -298,5 +298,7 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
         trial = _with_steps(trial, workload.LookAround(rng.randrange(bad_us)))
     if rng := sometimes("actors", 0.15):
         calls = 3 * bad_us // SECOND_US
-        trial = _with_steps(trial, workload.UseActors(rng.randrange(3 * SECOND_US), calls, rng.random() < 0.3))
+        at_us = rng.randrange(3 * SECOND_US)
+        step = workload.UseActors(at_us, calls, shared=rng.random() < 0.3, upgrades_python=rng.random() < 0.4)
+        trial = _with_steps(trial, step)
     return replace(trial, shape=shape)

@@ -190,14 +190,14 @@ class Cluster(ThreadedCluster):
         self._check_open()
         archive, name = self._modules.archive()
         program, has_top = self._describe(task, wanted)
-        code = pack(kind, archive, program, has_top=has_top)
+        code, why_bound = pack(kind, archive, program, has_top=has_top)
 
         sent = self._sent
         now_s = time.time()  # unlike the monotonic clock, this counts a laptop's sleep
         if name != sent.name or abs(now_s - sent.at_s) > RENEW_S:
             workdir = store_modules(self._connection, self._role, archive) if name else ""
             sent = self._sent = _SentModules(name, workdir, now_s)
-        return Packed(code, digest_of(name.encode() + program)[:32], sent.workdir, source_digest(kind))
+        return Packed(code, digest_of(name.encode() + program)[:32], sent.workdir, source_digest(kind), why_bound)
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,7 @@
-"""Pickles an actor's class for workers: by name if they can import it, and otherwise by value."""
+"""Pickles an actor's class for workers: by name if they can import it, and otherwise by value.
+
+If that stores byte code, the class is pickled a second time, for later Pythons; see stored_code.py.
+"""
 
 import contextlib
 import io
@@ -7,19 +10,33 @@ import re
 import sys
 import threading
 import zipfile
+import zlib
+from functools import lru_cache, reduce
+from importlib import import_module
 from pathlib import Path
-from types import FunctionType
-from typing import Any
+from types import CodeType, FunctionType
+from typing import Any, NamedTuple
 
 import cloudpickle
 import msgspec
 
 from mesos_actor.features.user_actors.api import Actor, Ref
-from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES, Code
+from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES
+from mesos_actor.features.user_actors.shell.function_sources import SOURCES, NoSource, compile_source, find_source
+from mesos_actor.features.user_actors.shell.generated_methods import without_generated
+from mesos_actor.features.user_actors.stored_code import (
+    THIS_PYTHON,
+    Code,
+    Portable,
+    decode_code,
+    decode_portable,
+    has_byte_code,
+    needs_its_python,
+)
 from mesos_actor.features.workers.shell.modules import is_installed
-from mesos_actor.features.workers.shell.namespace import adopted, own_script
-from mesos_actor.features.workers.shell.parcels import CallPickler, Pickling, prelude
-from mesos_actor.features.workers.shell.program import enter, entered
+from mesos_actor.features.workers.shell.namespace import ABSENT, Script, adopted, fill_class, own_script, read_place
+from mesos_actor.features.workers.shell.parcels import CallPickler, Evaluated, Pickling, as_variable, pickled, prelude
+from mesos_actor.features.workers.shell.program import Program, enter, entered
 from mesos_actor.features.workers.shell.script import running_top
 from mesos_actor.features.workers.shell.variables import Variables
 from mesos_actor.features.workers.values import Manifest, Parcel, size_of
@@ -59,64 +76,171 @@ class _Pickler(CallPickler):
             self.annotated.append((obj, names))
 
 
+class _PortablePickler(_Pickler):
+    """Puts the digest of a function's source in the place of its byte code. Raises NoSource."""
+
+    def reducer_override(self, obj: Any) -> Any:
+        reduced = super().reducer_override(obj)
+        if reduced is NotImplemented:
+            return reduced
+
+        make, arguments, *rest = reduced
+        if isinstance(obj, FunctionType) and arguments and isinstance(arguments[0], CodeType):
+            _, scope, *others = arguments
+            if module := _module_with_globals_of(obj):
+                # A worker with the program's Python keeps a module's own lambda, whose pickle it recognises.
+                scope = Evaluated(vars, Evaluated(import_module, module))
+                rest[0][1]["__globals__"] = {}
+            arguments = (Evaluated(compile_source, find_source(obj)), scope, *others)
+        elif isinstance(obj, type) and fill_class in rest:
+            fill, attributes, program_has_it = rest[0]
+            rest[0] = (*without_generated(obj, fill, attributes), program_has_it)
+        return make, arguments, *rest
+
+
 def _is_by_value(module: str) -> bool:
     return module == "__main__" or module in cloudpickle.list_registry_pickle_by_value() or module not in sys.modules
 
 
-def pack(kind: type[Actor], archive: bytes, program: bytes, *, has_top: bool = False) -> bytes:
-    """Return an encoded `Code`, for workers that have the modules in the zip file `archive`, and take over the state of
-    the encoded `program`. Raises InvalidInput."""
+def _module_with_globals_of(function: FunctionType) -> str:
+    """Return the name of a module that workers import, and that has the function's globals; empty if there is none."""
+    name = function.__globals__.get("__name__")
+    is_imported = isinstance(name, str) and not _is_by_value(name) and vars(sys.modules[name]) is function.__globals__
+    return str(name) if is_imported else ""
+
+
+class PackedClass(NamedTuple):
+    """An encoded `Code`."""
+
+    code: bytes
+    why_bound: str
+    """Why the code starts only on this version of Python; empty if it starts on later ones too."""
+
+
+def pack(kind: type[Actor], archive: bytes, program: bytes, *, has_top: bool = False) -> PackedClass:
+    """Pack a class for workers that have the modules in the zip file `archive`, and take over the state of the encoded
+    `program`. Raises InvalidInput."""
     files = zipfile.ZipFile(io.BytesIO(archive)).namelist() if archive else []
-    return _code(kind, files, program, b"", has_top=has_top)
+    return _pack(kind, files, program, None, has_top=has_top)
 
 
 def pack_child(kind: type[Actor], parent: bytes, modules: Path | None) -> bytes:
-    """Like `pack`, in the worker of the `parent`'s code, which has the directory `modules`."""
-    code = msgspec.msgpack.decode(parent, type=Code)
+    """Return an encoded `Code`, in the worker of the `parent`'s code, which has the directory `modules`."""
     files = [str(path.relative_to(modules)) for path in modules.rglob("*.py")] if modules else []
     program = entered()
-    return _code(kind, files, program.encoded if program else b"", code.cwd, has_top=running_top() is not None)
+    has_top = running_top() is not None
+    return _pack(kind, files, program.encoded if program else b"", decode_code(parent), has_top=has_top).code
 
 
-def _code(kind: type[Actor], files: list[str], program: bytes, cwd: bytes, *, has_top: bool) -> bytes:
+def _pack(kind: type[Actor], files: list[str], program: bytes, parent: Code | None, *, has_top: bool) -> PackedClass:
     module = sys.modules.get(kind.__module__)
     with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
         if module is not None and not _is_by_value(kind.__module__) and not _is_importable(module, files):
             cloudpickle.register_pickle_by_value(module)
             registered.callback(cloudpickle.unregister_pickle_by_value, module)
-        try:
-            parcel = _pickled(kind, has_top=has_top)
-        except (pickle.PicklingError, TypeError) as error:
-            fix = "pass references as arguments, and create locks, files and connections in the actor"
-            raise InvalidInput(f"{kind.__name__}: uses a global that cannot be sent ({error}); {fix}") from None
+
+        code = _code_of(kind, program, parent.cwd if parent else b"", has_top=has_top)
+        why_bound = ""
+        if needs_its_python(code):
+            try:
+                code = _with_portable(code, kind, program, parent, has_top=has_top)
+            except (InvalidInput, pickle.PicklingError, TypeError) as error:
+                why_bound = str(error)
+    return PackedClass(msgspec.msgpack.encode(code), why_bound)
+
+
+def _code_of(kind: type[Actor], program: bytes, cwd: bytes, *, has_top: bool) -> Code:
+    try:
+        parcel = _pickled(kind, _Pickler, has_top=has_top)
+    except (pickle.PicklingError, TypeError) as error:
+        fix = "pass references as arguments, and create locks, files and connections in the actor"
+        raise InvalidInput(f"{kind.__name__}: uses a global that cannot be sent ({error}); {fix}") from None
 
     pickles = (prelude(enter, program) if program else b"") + parcel.manifest.inline
-    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), b"", pickles, cwd))
-    if parcel.blocks or len(code) > MAX_RECORD_BYTES:
+    code = Code(THIS_PYTHON, b"", pickles, cwd)
+    size_bytes = len(msgspec.msgpack.encode(code)) + size_of(parcel.manifest.parts)
+    if parcel.blocks or size_bytes > MAX_RECORD_BYTES:
         raise InvalidInput(
-            f"{kind.__name__}: has {len(code) + size_of(parcel.manifest.parts)} bytes with its globals, and at most "
+            f"{kind.__name__}: has {size_bytes} bytes with its globals, and at most "
             f"{MAX_RECORD_BYTES} are stored; define the class in a module beside the script, or load data in the actor"
         )
     return code
 
 
-def _pickled(kind: type[Actor], *, has_top: bool) -> Parcel:
-    # A child's worker may be a sibling's, so the child belongs to the same script as its parent.
+def _with_portable(code: Code, kind: type[Actor], program: bytes, parent: Code | None, *, has_top: bool) -> Code:
+    """Raises InvalidInput and pickling errors if the class can have no portable form."""
+    inherited = parent and decode_portable(parent)
+    if inherited:
+        SOURCES.update(inherited.sources)
+    program = inherited.program if inherited else _portable_program(program)
+    parcel = _pickled(kind, _PortablePickler, has_top=has_top)
+
+    pickles = parcel.manifest.inline
+    everything = pickles + (program and zlib.decompress(program))
+    if has_byte_code(everything):
+        raise NoSource("one of its globals holds byte code outside a function")
+    sources = {digest: source for digest, source in SOURCES.items() if digest.encode() in everything}
+
+    code = msgspec.structs.replace(code, portable=Portable(program, pickles, sources).encode())
+    if parcel.blocks or len(msgspec.msgpack.encode(code)) > MAX_RECORD_BYTES:
+        raise InvalidInput(f"it would have more than {MAX_RECORD_BYTES} bytes with a second copy of its globals")
+    return code
+
+
+@lru_cache(16)
+def _portable_program(encoded: bytes) -> bytes:
+    """Return a program's state, whose values with byte code are pickled again. Raises as `_with_portable`."""
+    state = encoded and zlib.decompress(encoded)
+    if not has_byte_code(state):
+        return encoded
+
+    program: Program = pickle.loads(state)  # noqa: S301 - this process's own
+    script = _script()
+    settings = []
+    for setting in program.module_settings:
+        scope = getattr(sys.modules.get(setting.module), "__dict__", {})
+        settings.append(setting._replace(pickled=_pickled_again(setting.pickled, scope, setting.place)))
+
+    plan = program.plan
+    if plan is not None:
+        stand_ins = {name: _pickled_again(data, script.globals, (name,)) for name, data in plan.stand_ins.items()}
+        plan = plan._replace(stand_ins=stand_ins)
+    return program._replace(module_settings=settings, plan=plan).encode()
+
+
+def _pickled_again(data: bytes, scope: dict[str, Any], place: tuple[str, ...]) -> bytes:
+    if not has_byte_code(data):
+        return data
+    value = reduce(read_place, place, scope)
+    if value is not ABSENT:
+        how = Pickling(_script(), is_variable=True, pickler_class=_PortablePickler, inline_bytes=MAX_RECORD_BYTES)
+        parcel = pickled(as_variable(value), how)
+        if not parcel.blocks:
+            return parcel.manifest.inline
+    raise NoSource(f"{'.'.join(place)} holds functions, and has changed since the program's first spawn")
+
+
+def _script() -> Script:
+    """A child's worker may be a sibling's, so the child belongs to the same script as its parent."""
     namespace = adopted()
-    script = namespace.script if namespace else own_script()
+    return namespace.script if namespace else own_script()
+
+
+def _pickled(kind: type[Actor], pickler_class: type[_Pickler], *, has_top: bool) -> Parcel:
     file = io.BytesIO()
-    pickler = _Pickler(file, protocol=5)
-    pickler.script = script
+    pickler = pickler_class(file, protocol=5)
+    pickler.script = _script()
     pickler.dump(kind)
     while pickler.annotated:
         annotated, pickler.annotated = pickler.annotated, []
         pickler.dump(annotated)
     pickler.dump([])
 
-    variables = Variables(pickler.names, Pickling(script, pickler_class=_Pickler, inline_bytes=MAX_RECORD_BYTES))
+    how = Pickling(pickler.script, pickler_class=pickler_class, inline_bytes=MAX_RECORD_BYTES)
+    variables = Variables(pickler.names, how)
     if not has_top:
         variables.check()
-    return variables.added_to(Parcel(Manifest(file.getvalue())), MAX_RECORD_BYTES, only_new=namespace is not None)
+    return variables.added_to(Parcel(Manifest(file.getvalue())), MAX_RECORD_BYTES, only_new=adopted() is not None)
 
 
 def _is_importable(module: Any, files: list[str]) -> bool:

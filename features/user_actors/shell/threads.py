@@ -55,6 +55,9 @@ class ThreadPlatform:
     def is_own_thread(self) -> bool:
         return threading.get_ident() == self._thread
 
+    def refusal_of(self, code: bytes) -> str:
+        return ""  # the class is this process's own
+
     def flush_files(self) -> None:
         """Leave the files alone: this process is the user's program."""
 

@@ -14,18 +14,25 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any
 
-import msgspec
 import zmq
 
 from mesos_actor.features.user_actors.api import Actor
-from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
+from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, Assignment, LaneAddress
 from mesos_actor.features.user_actors.shell.links import WorkerLinks
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
+from mesos_actor.features.user_actors.stored_code import (
+    THIS_PYTHON,
+    Code,
+    decode_code,
+    decode_portable,
+    refusal_of,
+    version_text,
+)
 from mesos_actor.features.user_actors.worker import ActorExecutor, Worker
-from mesos_actor.features.workers.shell.bootstrap import add_user_folders, missing_module_hint, other_versions, problems
+from mesos_actor.features.workers.shell.bootstrap import add_user_folders, missing_module_hint, problems
 from mesos_actor.features.workers.shell.namespace import explain
 from mesos_actor.features.workers.shell.output import OutputTail, notify, print_by_line
-from mesos_actor.features.workers.shell.program import entered
+from mesos_actor.features.workers.shell.program import enter, entered
 from mesos_actor.features.workers.shell.store import HostStore
 from mesos_actor.features.workers.shell.unpacking import unpack_modules
 from mesos_actor.protocol import environment
@@ -35,27 +42,27 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.runtime.session import run_executor
 from mesos_actor.transport.lane import SharedLaneListener
 from mesos_actor.transport.routing.routes import Routes
+lazy from mesos_actor.features.user_actors.shell.function_sources import SOURCES
 lazy from mesos_actor.features.user_actors.shell.packing import pack_child
 
-OLDEST_PYTHON = (3, 15)
-"""The oldest version on which this release can be installed."""
 
-
-def load(data: bytes, sandbox: Path) -> type[Actor]:
-    """Return the class, whose pickle comes from a program that may run commands as this principal. Raises ConfigError
-    for another version of Python, and whatever an import raises."""
-    code = msgspec.msgpack.decode(data, type=Code)
-    # A stored actor outlives the Python that spawned it. A class that only names its module holds no byte code.
-    is_source = code.python < OLDEST_PYTHON and b"cloudpickle" not in code.pickles
-    if problems and not (is_source and other_versions):
+def load(code: Code, sandbox: Path) -> type[Actor]:
+    """Return the class of code that this Python does not refuse. Its pickle comes from a program that may run commands
+    as this principal. Raises ConfigError in the wrong environment, and whatever an import raises."""
+    if problems:
         raise ConfigError(problems[0])
-    if code.python != sys.version_info[:2] and not is_source:
-        theirs, ours = (".".join(map(str, version)) for version in (code.python, sys.version_info[:2]))
-        raise ConfigError(f"the actor was spawned by Python {theirs}, and this agent runs {ours}; spawn it with {ours}")
     directory = unpack_modules(sandbox)
     if directory is not None and str(directory) not in sys.path:
         sys.path.insert(0, str(directory))
-    unpickler = pickle.Unpickler(io.BytesIO(code.pickles))  # noqa: S301 - the code that the task is to run
+
+    pickles = code.pickles
+    if code.python != THIS_PYTHON and (portable := decode_portable(code)):
+        pickles = portable.pickles
+        SOURCES.update(portable.sources)
+        if portable.program:
+            enter(portable.program)
+
+    unpickler = pickle.Unpickler(io.BytesIO(pickles))  # noqa: S301 - the code that the task is to run
     kind: type[Actor] = unpickler.load()
     while annotated := unpickler.load():
         for owner, names in annotated:
@@ -95,6 +102,7 @@ class WorkerPlatform(ThreadPlatform):
         add_user_folders(self._sandbox)
         self._output = OutputTail(self._sandbox)
         self._cwd = b""
+        self._spawned_by = THIS_PYTHON
         self.send = self._links.send
         self.hang_up = self._links.hang_up
         self.reply = self._listener.reply
@@ -103,19 +111,27 @@ class WorkerPlatform(ThreadPlatform):
     def address(self) -> LaneAddress:
         return LaneAddress(self._listener.endpoint_at(self._executor.agent_host), self._listener.key, self._secret)
 
+    def refusal_of(self, code: bytes) -> str:
+        # In the wrong environment, `load` names the real cause.
+        return "" if problems else refusal_of(decode_code(code), THIS_PYTHON, os.uname().nodename)
+
     def load(self, code: bytes) -> type[Actor]:
         self._code = code
-        # Only code that 0.7 has stored names a directory here.
-        if (cwd := msgspec.msgpack.decode(code, type=Code).cwd) != self._cwd:
+        decoded = decode_code(code)
+        self._spawned_by = decoded.python
+        if (cwd := decoded.cwd) != self._cwd:
             self._cwd = cwd
             try:
                 os.chdir(self._sandbox / os.fsdecode(cwd))
             except OSError as error:
                 notify(f"actors run in a sandbox on hosts that cannot enter your directory: {error}")
-        return load(code, self._sandbox)
+        return load(decoded, self._sandbox)
 
     def describe(self, error: BaseException) -> str:
         explain(error)
+        if self._spawned_by != THIS_PYTHON and isinstance(error, SyntaxError | ImportError):
+            versions = f"{version_text(self._spawned_by)}, and its worker has {version_text(THIS_PYTHON)}"
+            error.add_note(f"the actor was spawned with Python {versions}")
         hint = f"\n{missing_module_hint()}" if isinstance(error, ModuleNotFoundError) else ""
         return super().describe(error) + hint
 

@@ -10,6 +10,7 @@ import pytest
 from mesos_actor import InProcessCluster
 from mesos_actor.features.user_actors.shell.packing import pack
 from mesos_actor.features.user_actors.shell.worker import load
+from mesos_actor.features.user_actors.stored_code import decode_code
 
 SCRIPT = """
 from __future__ import annotations
@@ -45,9 +46,8 @@ with mesos_actor.InProcessCluster() as cluster:
     good = cluster.spawn(Good)
     archive = OwnModules().archive()[0]
     program = describe_program("", set(), None, runs_top=False).encode()
-    code = msgspec.msgpack.decode(pack(Good, archive, program))
     pathlib.Path("sandbox/.modules.zip").write_bytes(archive)
-    pathlib.Path("code").write_bytes(msgspec.msgpack.encode(code))
+    pathlib.Path("code").write_bytes(pack(Good, archive, program).code)
     for kind in (UsesStruct, UsesRef):
         try:
             pack(kind, archive, b"")
@@ -57,9 +57,10 @@ with mesos_actor.InProcessCluster() as cluster:
 WORKER = """
 import pathlib, mesos_actor
 from mesos_actor.features.user_actors.shell.worker import load
+from mesos_actor.features.user_actors.stored_code import decode_code
 
 with mesos_actor.InProcessCluster() as cluster:
-    actor = cluster.spawn(load(pathlib.Path("../code").read_bytes(), pathlib.Path.cwd()))
+    actor = cluster.spawn(load(decode_code(pathlib.Path("../code").read_bytes()), pathlib.Path.cwd()))
     print(actor.ask("first", {"items": [{"label": {"text": "arrived"}}]}).result())
 """
 
@@ -95,7 +96,7 @@ class Teller(mesos_actor.Actor):
 def test_a_class_from_exec_keeps_the_types_of_its_annotations(names: dict[str, Any], tmp_path: Path) -> None:
     scope = dict(names)
     exec(CELL, scope)  # noqa: S102 - as a notebook does
-    loaded = load(pack(scope["Teller"], b"", b""), tmp_path)
+    loaded = load(decode_code(pack(scope["Teller"], b"", b"").code), tmp_path)
 
     with InProcessCluster() as cluster:
         assert cluster.spawn(loaded).ask("kind", "1.5").result() == "Decimal"

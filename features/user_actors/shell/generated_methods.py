@@ -1,0 +1,91 @@
+"""Pickles a dataclass or a named tuple without the methods that Python has generated for it, which have no source. The
+worker's Python generates its own.
+"""
+
+import collections
+import dataclasses
+import inspect
+from collections.abc import Callable
+from types import FunctionType
+from typing import Any, ClassVar
+
+type Fill = Callable[[type, Any], object]
+type Attributes = dict[str, Any]
+
+_OF_THE_COMPILER = ("__annotate_func__", "__annotations_cache__", "__classdictcell__")
+_OF_DATACLASSES = ("__dataclass_fields__", "__dataclass_params__")
+_CLASS_OPTIONS = ("init", "repr", "eq", "order", "unsafe_hash", "frozen", "match_args")
+_FIELD_OPTIONS = ("default", "default_factory", "init", "repr", "hash", "compare", "kw_only")
+_MARKERS = {"_FIELD": Any, "_FIELD_INITVAR": dataclasses.InitVar, "_FIELD_CLASSVAR": ClassVar}
+"""The kind of a dataclass's field -> an annotation that makes a field of that kind."""
+
+
+def without_generated(kind: type, fill: Fill, state: tuple[Attributes, Any]) -> tuple[Fill, Any]:
+    """Return what replaces cloudpickle's function `fill`, and the `state` with which that fills a class."""
+    attributes, slots = state
+    own = {name: value for name, value in attributes.items() if name not in _OF_THE_COMPILER}
+    if "__annotations_cache__" in attributes:
+        own.setdefault("__annotations__", attributes["__annotations_cache__"])
+
+    if "__dataclass_fields__" in vars(kind):
+        own = {name: value for name, value in own.items() if name not in _OF_DATACLASSES and not _is_generated(value)}
+        options = {name: getattr(vars(kind)["__dataclass_params__"], name) for name in _CLASS_OPTIONS}
+        fields = list(map(_describe_field, vars(kind)["__dataclass_fields__"].values()))
+        return fill_dataclass, (fill, (own, slots), options, fields)
+
+    if issubclass(kind, tuple) and "_field_defaults" in vars(kind):
+        names = vars(kind)["_fields"]
+        own = {name: value for name, value in own.items() if name not in names and not _is_generated(value)}
+        return fill_named_tuple, (fill, (own, slots), names, list(vars(kind)["_field_defaults"].values()))
+    return fill, (own, slots)
+
+
+def _is_generated(attribute: Any) -> bool:
+    function = inspect.unwrap(attribute) if isinstance(attribute, FunctionType | classmethod | staticmethod) else None
+    if not isinstance(function, FunctionType):
+        return type(attribute).__module__ == "dataclasses" and hasattr(attribute, "__get__")  # a late docstring
+    module = str(function.__globals__.get("__name__"))
+    is_evaluated = function.__code__.co_qualname.startswith("__create_fn__.") or module.startswith("namedtuple_")
+    return is_evaluated or (module in ("dataclasses", "collections") and function.__name__.startswith("_"))
+
+
+def _describe_field(field: dataclasses.Field[Any]) -> tuple[str, Any, str, dict[str, Any]]:
+    values = {name: getattr(field, name) for name in _FIELD_OPTIONS}
+    options = {name: value for name, value in values.items() if value is not dataclasses.MISSING}
+    field_kind = field._field_type.name  # type: ignore[attr-defined]  # noqa: SLF001 - nothing public tells an InitVar
+    return field.name, field.type, field_kind, options | {"metadata": dict(field.metadata), "doc": field.doc}
+
+
+# -- what portable pickles call ----------------------------------------------------------------------------------------
+
+
+def fill_dataclass(kind: Any, state: tuple[Fill, Any, dict[str, bool], list[Any]]) -> None:
+    """Set the attributes of a dataclass that comes by value. It declares its inherited fields too, because a base that
+    refers to it is filled later."""
+    fill, attributes, options, fields = state
+    fill(kind, attributes)
+    own = dict(vars(kind))
+    annotations = kind.__annotations__
+
+    kind.__annotations__ = {name: _MARKERS[field_kind] for name, _, field_kind, _ in fields}
+    for name, _, _, field_options in fields:
+        setattr(kind, name, dataclasses.field(**field_options))
+    dataclasses.dataclass(kind, **options)
+
+    kind.__annotations__ = annotations
+    for name, annotation, _, _ in fields:
+        kind.__dataclass_fields__[name].type = annotation
+        if name in own:
+            setattr(kind, name, own[name])
+        elif name in vars(kind):
+            delattr(kind, name)
+
+
+def fill_named_tuple(kind: type, state: tuple[Fill, Any, tuple[str, ...], list[Any]]) -> None:
+    """Set the attributes of a named tuple that comes by value."""
+    fill, attributes, names, defaults = state
+    twin = collections.namedtuple(kind.__name__, names, rename=True, defaults=defaults)  # type: ignore[misc]
+    for name, value in vars(twin).items():
+        if name != "__module__":
+            setattr(kind, name, value)
+    fill(kind, attributes)

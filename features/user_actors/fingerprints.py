@@ -11,11 +11,11 @@ from typing import Any
 from mesos_actor.features.user_actors.codec import constructor_of, encoded
 from mesos_actor.features.user_actors.layouts import fields_of
 from mesos_actor.features.user_actors.value_types import NATIVE
+from mesos_actor.features.workers.own_code import is_users
 from mesos_actor.features.workers.values import Handle
 
 COMPILER = hashlib.sha256(inspect.getclosurevars.__code__.co_code).hexdigest()[:8]
 """Names this Python's compiler by a sample of its bytecode. Digests of code from two compilers cannot be compared."""
-_STANDARD_LIBRARY = inspect.__file__.removesuffix("inspect.py")
 
 
 def fingerprint_of(kind: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, str]:
@@ -104,17 +104,14 @@ def _members_of(kind: type) -> dict[str, Callable[..., Any]]:
 
 
 def _is_own(part: Any) -> bool:
-    """Whether `part` is a function, class or module that is neither installed nor Python's nor ours."""
+    """Whether `part` is a function, class or module of the user's own."""
     if isinstance(part, FunctionType):
         scope = part.__globals__
     elif isinstance(part, type | ModuleType):
         scope = getattr(inspect.getmodule(part), "__dict__", {})
     else:
         return False
-    origin = getattr(scope.get("__spec__"), "origin", None) or ""
-    is_installed = "site-packages" in origin or "dist-packages" in origin
-    is_standard = origin in ("built-in", "frozen") or origin.startswith(_STANDARD_LIBRARY)
-    return not (is_installed or is_standard or str(scope.get("__name__")).partition(".")[0] == "mesos_actor")
+    return is_users(str(scope.get("__name__")), getattr(scope.get("__spec__"), "origin", None) or "")
 
 
 def _shape_of(part: Any) -> Any:

@@ -16,6 +16,7 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from mesos_actor.features.workers.environment import digest_of
+from mesos_actor.features.workers.own_code import INSTALLED, OURS, is_in_environment, is_users
 from mesos_actor.protocol.errors import InvalidInput
 lazy from mesos_actor.features.results.shell.listing import Listing
 
@@ -23,11 +24,8 @@ MAX_MODULES_BYTES = 16 << 20
 """Limit on the total source size. Larger projects should be installed on the agents."""
 MAX_LOOKED_AT = 200
 """Maximum source files scanned for imports. For larger programs, the modules already imported are sent."""
-OURS = "mesos_actor"
-"""The name of our own package, which is never sent, because the workers have it."""
-_INSTALLED = ("site-packages", "dist-packages")
-_STANDARD = tuple(f"{file.parent}{os.sep}" for file in (Path(os.__file__), Path(os.__file__).resolve()))
-"""The standard library's folder, as `import` spells it and without links."""
+_REAL_STANDARD = f"{Path(os.__file__).resolve().parent}{os.sep}"
+"""The standard library's folder without links."""
 MAX_DATA_BYTES = 4 << 20
 """Limit on the data files of one package."""
 MAX_PACKAGE_ENTRIES = 20_000
@@ -95,7 +93,7 @@ class OwnModules:
         """Yield each module with its name in the archive and its file."""
         for name, module in list(sys.modules.items()):
             file = getattr(module, "__file__", None)
-            if module is not self._main and name.partition(".")[0] != OURS and isinstance(file, str) and _is_own(file):
+            if module is not self._main and isinstance(file, str) and _is_own(file, name):
                 path = Path(file).absolute()
                 entry = name.replace(".", "/") + ("/__init__.py" if path.stem == "__init__" else ".py")
                 # An editable install can give a directory any name. What fits neither way is an alias, or not source.
@@ -181,12 +179,12 @@ def _files_of(name: tuple[str, ...], root: Path) -> Iterator[Path]:
         yield from (path for path in (place / "__init__.py", place.with_suffix(".py")) if path.is_file())
 
 
-def _is_own(file: str) -> bool:
-    return not file.startswith(_STANDARD) and not is_installed(file)
+def _is_own(file: str, module: str = "") -> bool:
+    return is_users(module, file, lambda file: file.startswith(_REAL_STANDARD) or is_installed(file))
 
 
 def is_own_module(module: object) -> bool:
-    """Whether a module is one of the program's own, and neither ours nor that of a library."""
+    """Whether a module is the user's own, and has a file."""
     return is_own_code(getattr(module, "__dict__", {}))
 
 
@@ -195,14 +193,12 @@ def is_own_code(globals_: Mapping[str, object]) -> bool:
     file = globals_.get("__file__")
     spec: Any = globals_.get("__spec__")
     name = spec.name if getattr(spec, "origin", None) == file is not None else str(globals_.get("__name__"))
-    return isinstance(file, str) and name.partition(".")[0] != OURS and _is_own(file)
+    return isinstance(file, str) and _is_own(file, name)
 
 
 def is_installed(file: str) -> bool:
     """Whether an installer has put the file in its place: in an environment, or as with `pip install --target`."""
-    if any(f"{os.sep}{name}{os.sep}" in file for name in _INSTALLED):
-        return True
-    return any(file in _recorded_files(entry) for entry in sys.path)
+    return is_in_environment(file) or any(file in _recorded_files(entry) for entry in sys.path)
 
 
 def target_records() -> list[Path]:
@@ -223,7 +219,7 @@ def _recorded_files(entry: str) -> frozenset[str]:
     directory = Path(entry).absolute()
     spellings = {directory, directory.resolve()}
     files = set[str]()
-    for record in () if directory.name in _INSTALLED else _records(directory):
+    for record in () if directory.name in INSTALLED else _records(directory):
         rows = csv.reader(record.read_text(errors="replace").splitlines())
         modules = [row[0] for row in rows if row and row[0].endswith(".py")]
         files.update(str(folder / module) for folder in spellings for module in modules)
@@ -273,7 +269,7 @@ def _list_package(package: Path, are_modules: bool, limit_bytes: int, follows_fo
     links = []
 
     def skips(child: os.DirEntry[str]) -> bool:
-        if child.name[0] == "." or child.name in ("__pycache__", *_INSTALLED) or not os.access(child, os.R_OK):
+        if child.name[0] == "." or child.name in ("__pycache__", *INSTALLED) or not os.access(child, os.R_OK):
             return True
         if not child.is_dir():
             return child.name.endswith(".py") != are_modules

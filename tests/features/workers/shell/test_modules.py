@@ -39,7 +39,9 @@ def program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setitem(sys.modules, "loaded", module("loaded", tmp_path / "loaded.py"))
     monkeypatch.setitem(sys.modules, "installed", module("installed", tmp_path / "site-packages" / "installed.py"))
     is_own = call_modules._is_own  # the test suite is no part of the program
-    monkeypatch.setattr(call_modules, "_is_own", lambda file: file.startswith(str(tmp_path)) and is_own(file))
+    monkeypatch.setattr(
+        call_modules, "_is_own", lambda file, name="": file.startswith(str(tmp_path)) and is_own(file, name)
+    )
     return tmp_path
 
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 from pathlib import Path
 from types import ModuleType, UnionType
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Annotated, Any, Literal, TypeAliasType, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 import msgspec
 from msgspec import inspect as kinds
@@ -30,7 +30,6 @@ from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.daemon import config
 from mesos_actor.features.calls import lane, wire
 from mesos_actor.features.calls.shell import pickling, results
-from mesos_actor.features.calls.shell import unpickling as former_unpickling
 from mesos_actor.features.history import job_rows
 from mesos_actor.features.job_client.shell.outputs.output_plan import OutputPlan
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
@@ -63,6 +62,7 @@ from mesos_actor.features.workers import values
 from mesos_actor.features.workers.shell import (
     arrays,
     code_pickler,
+    deferred,
     environment_variables,
     folder,
     module_settings,
@@ -113,12 +113,15 @@ CHANGED_DEFAULTS: dict[tuple[str, str], tuple[str, str]] = {}
 """Encoded fields whose default this release changes on purpose, as `("jobs.TaskSpec", "kill_grace"): ("= 3", "= 30")`.
 The compatibility page names each."""
 UNREAD_FIELDS = {
+    ("calls.WorkerSettings", "cwd"): "always empty, and last set by 0.7",
     ("jobs.Submission", "has_new_defaults"): "always true, and last read by 0.6",
     ("protocol.AdmitAgent", "inherits_cordon"): "always true, and last read by 0.6",
     ("protocol.ForgetAgents", "retires_keys"): "always true, and last read by 0.6",
 }
 """The optional fields that the samples have and this release lacks, each with why neither the previous release nor
 stored data needs it. A sample cannot show whether a field is read, so an unlisted field has gone by mistake."""
+UNNAMED_MODULES = {"mesos_actor.features.calls.shell.unpickling": "only the calls of 0.7 named it"}
+"""The modules that the previous release has and this one lacks, each with why no pickle of that release names it."""
 OPTIONAL = "optional"
 Interface = dict[tuple[str, str], set[str]]
 Member = tuple[str, str, list[str]]
@@ -158,7 +161,7 @@ STORED = (*RECORDS.values(), *REGISTRY, *JOBS, *CONTAINERS, *IMAGES, *HISTORY, *
 PAYLOADS = (clients.Needs, clients.TimeRequest, jobs.JobPage, autoscaler.Reading, values.Manifest, Token)
 """What travels as text or bytes, so that no message declares its type."""
 PICKLED = (
-    unpickling.resolve_handle,
+    *(unpickling.resolve_handle, unpickling.resolve_call, unpickling.resolve_input),
     pickling.apply_to_chunk,
     arrays._make_storage,
     arrays._make_typed_storage,
@@ -169,6 +172,8 @@ PICKLED = (
     *(namespace.make_class, environment_variables.SentVariables),
     *(program.Program, folder.Folder, top.Plan, script.Top, module_settings.Setting, process_settings._Handler),
     *(code_pickler.find_export, code_pickler._cache_again, code_pickler._dispatch_again, code_pickler._new_lock),
+    *(deferred._itself, deferred._forward_reference, deferred._type_parameter, deferred._sentinel),
+    *(deferred._alias, deferred._fill_alias),
 )
 """The private names that the library puts into pickles."""
 
@@ -251,7 +256,7 @@ def encoded(*types: Any) -> Iterator[Member]:
 
 def still_needed(frozen: Interface, types: Iterable[Any], unread: Collection[tuple[str, str]]) -> Interface:
     """Return `frozen` without what these classes can give up while both releases still decode each other's values."""
-    needed = dict(frozen)
+    needed = {key: traits for key, traits in frozen.items() if key[0] not in UNNAMED_MODULES}
     for kind in reachable(*types):
         if not isinstance(kind, kinds.StructType):
             continue
@@ -303,6 +308,12 @@ ENCODED = {"records": STORED, "wire": ON_THE_WIRE, "tasks": INSIDE_TASKS}
 def _row_shapes(kind: Any, found: list[Any]) -> list[str]:
     """Like `_shapes`, for an annotation: msgspec cannot describe a union of several kinds of rows."""
     origin = get_origin(kind)
+    if isinstance(origin, TypeAliasType):
+        return _row_shapes(origin.__value__[get_args(kind)], found)
+    if isinstance(kind, TypeAliasType):
+        return _row_shapes(kind.__value__, found)
+    if origin is Annotated:
+        return _row_shapes(get_args(kind)[0], found)
     if origin is Literal:
         return [repr(value) for value in get_args(kind)]
     if origin:
@@ -357,7 +368,6 @@ def library_names() -> Iterator[Member]:
     for value in (*public, *raised, *PICKLED):
         if (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__.startswith("mesos_actor"):
             yield value.__module__, value.__qualname__, [OPTIONAL]
-    yield from ((former_unpickling.__name__, name, [OPTIONAL]) for name in former_unpickling.__all__)
     for value in PICKLED:
         yield from parameters(f"{value.__qualname__}()", value)
 

@@ -299,8 +299,12 @@ def main() -> int:
     if not shutil.which("etcd") or (os.geteuid() and not options.cgroups):
         parser.exit(CANNOT_RUN_HERE, "needs root, and etcd: apt-get install etcd-server\n")
 
-    releases = (options.releases or ROOT / "build" / f"rolling-{'cgroups' if options.cgroups else 'plain'}").absolute()
-    if not options.releases:
+    if options.releases:
+        releases = options.releases.absolute()
+    else:
+        releases = ROOT / "build/rolling-cgroups"
+        if not options.cgroups:  # a team's tasks would not see the installations in a checkout under /tmp or /var/tmp
+            releases = Path(tempfile.mkdtemp(prefix="rolling-releases-", dir="/var/cache"))
         shutil.rmtree(releases, ignore_errors=True)
         install_releases(releases)
     if options.cgroups and not os.environ.get("MESOS_ACTOR_IN_VM"):
@@ -310,6 +314,8 @@ def main() -> int:
         machine = ["--user-mode", "--timeout", str(VM_LIMIT_S + 300), "--memory", "4096"]
         return subprocess.call([ROOT / "scripts/vm", *machine, "--", *limit, *inside])
     rehearse(releases, has_cgroups=options.cgroups)
+    if not options.releases:
+        shutil.rmtree(releases)
     return 0
 
 

@@ -316,11 +316,15 @@ def _plain(value: Any) -> Any:
     return text if len(text) <= MAX_FIELD_CHARS else f"{text[:MAX_FIELD_CHARS]}... (cut)"
 
 
+_ESCAPES_BEYOND_JSON = {code: f"\\u{code:04x}" for code in (*range(0x7F, 0xA0), 0x2028, 0x2029)}
+"""The characters that JSON may leave as they are, although they control a terminal or end a line for some readers."""
+
+
 def _json_line(now_s: float, level: str, event: str, actor: str, cause: str, fields: Mapping[str, Any]) -> str:
     line = {"time": _stamp(now_s), "level": level, "event": event, "actor": actor, "cause": cause}
     line.update((name if name not in line else f"field_{name}", value) for name, value in fields.items())
     kept = {name: value for name, value in line.items() if value != "" or name == "event"}
-    return msgspec.json.encode(_encodable(kept)).decode() + "\n"
+    return msgspec.json.encode(_encodable(kept)).decode().translate(_ESCAPES_BEYOND_JSON) + "\n"
 
 
 def _encodable(line: dict[str, Any]) -> dict[str, Any]:

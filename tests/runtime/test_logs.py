@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from mesos_actor import InProcessCluster, Ref
@@ -165,6 +165,7 @@ class Unprintable:
 @given(
     st.booleans(), st.dictionaries(st.text(max_size=5), st.one_of(st.text(), st.binary(), st.integers(), st.floats()))
 )
+@example(as_json=True, fields={"text": "\x85\x9b\u2028"})
 def test_any_field_makes_one_line(as_json: bool, fields: dict[str, Any]) -> None:
     log, stream, _ = written(as_json)
 

@@ -1,12 +1,14 @@
 """Constraints: read, printed, met and not met."""
 
+import runpy
 import sys
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.actors.constraints import Constraint, matcher, parse_constraint
+from mesos_actor.actors import constraints
+from mesos_actor.actors.constraints import Constraint, parse_constraint
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, OfferId, Role
 from mesos_actor.protocol.messages.values import Offer
@@ -114,9 +116,9 @@ def test_a_minimum_compares_numbers(attributes: str, is_met: bool) -> None:
 
 def test_a_client_without_re2_matches_what_python_reads_alike(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "re2", None)
-    uncached = matcher.__wrapped__
+    matcher_without = runpy.run_path(constraints.__file__)["matcher"]  # a copy whose lazy import is not resolved yet
 
-    assert list(map(uncached("(.*,)?gpu"), ["long,gpu", "gpus"])) == [True, False]
+    assert list(map(matcher_without("(.*,)?gpu"), ["long,gpu", "gpus"])) == [True, False]
     for pattern in ("[[:alpha:]]", r"\pL"):
         with pytest.raises(InvalidInput, match="pip install google-re2"):
-            uncached(pattern)
+            matcher_without(pattern)

@@ -37,7 +37,7 @@ def run_command(
         stack.enter_context(mock.patch.dict(os.environ, env, clear=True))
         stack.enter_context(mock.patch("os.execv", execute))
         stack.enter_context(
-            mock.patch("mesos_actor.runtime.system.zygote.show_as", side_effect=OSError)
+            mock.patch("mesos_actor.apps.cli.operators.serve.show_as", side_effect=OSError)
         )  # so `start` executes
         stack.enter_context(contextlib.chdir(directory))
         for number, (name, path) in enumerate({"stdin": Path(os.devnull), "stdout": out, "stderr": err}.items()):

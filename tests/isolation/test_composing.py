@@ -12,7 +12,6 @@ from mesos_actor.isolation import composing
 from mesos_actor.isolation import composing as containerizers
 from mesos_actor.isolation.composing import ComposingContainerizer
 from mesos_actor.isolation.containerizer import ContainerizerConfig
-from mesos_actor.isolation.docker import engine as docker_engine
 from mesos_actor.isolation.docker.containerizer import DockerContainerizer
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.errors import ConfigError
@@ -134,7 +133,7 @@ def test_every_type_runs_and_the_master_knows_where(kinds: tuple[str, str], spec
 def test_docker_is_refused_at_start_where_no_engine_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     engine = PretendedEngine(0)
     engine.away = True
-    monkeypatch.setattr(docker_engine, "open_engine", lambda: engine)
+    monkeypatch.setattr(composing, "open_engine", lambda: engine)
     config = ContainerizerConfig(work_dir=tmp_path, executor_environment=lambda _: {})
 
     with pytest.raises(ConfigError) as caught:
@@ -146,7 +145,7 @@ def test_docker_is_refused_at_start_where_no_engine_answers(tmp_path: Path, monk
 
 
 def test_docker_is_made_where_an_engine_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(docker_engine, "open_engine", lambda: PretendedEngine(0))
+    monkeypatch.setattr(composing, "open_engine", lambda: PretendedEngine(0))
     config = ContainerizerConfig(
         work_dir=tmp_path,
         executor_environment=lambda _: {},

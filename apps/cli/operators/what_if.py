@@ -42,7 +42,7 @@ from mesos_actor.simulation.what_if.replay import JobOutcome, Replay
 from mesos_actor.simulation.what_if.report import PoolComparison, make_report
 from mesos_actor.simulation.what_if.workload import HostGroup, Size, Workload, parse_hosts
 
-type Repeated = list[str] | None
+Repeated = list[str] | None  # Typer does not look into the aliases of `type`
 EXPORTED_COLUMNS: Columns = {
     "source": str,
     "user": str,

@@ -84,7 +84,7 @@ def test_a_guess_ends_with_the_right_command(capsys: pytest.CaptureFixture[str],
 def test_stop_with_a_name_stops_nothing(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, line: str
 ) -> None:
-    monkeypatch.setattr("mesos_actor.apps.daemon.config.load_config", lambda _: pytest.fail("stop has begun"))
+    monkeypatch.setattr("mesos_actor.apps.cli.operators.serve.load_config", lambda _: pytest.fail("stop has begun"))
 
     status, printed = _run(capsys, line)
 

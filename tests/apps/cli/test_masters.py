@@ -48,7 +48,6 @@ from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 from mesos_actor.protocol.releases import THIS
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.raft import offline
 from mesos_actor.raft.backup import Backup, decode_backup, digest, encode_backup
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.clients import registry_client
@@ -549,7 +548,7 @@ def test_export_from_a_disk_warns(cli: Cli, tmp_path: Path, monkeypatch: pytest.
         read.append(path)
         return BACKUP, "log-1, byte 9: a damaged record"
 
-    monkeypatch.setattr(offline, "export_directory", export_directory)
+    monkeypatch.setattr("mesos_actor.apps.cli.operators.registry.export_directory", export_directory)
     (tmp_path / place).mkdir(parents=True)
     (tmp_path / place).with_name("release").write_text(f"{THIS}\n")
     ended = cli("registry", "export", "--work-dir", str(tmp_path))
@@ -580,7 +579,7 @@ class Imports:
 @pytest.fixture
 def imports(monkeypatch: pytest.MonkeyPatch) -> Imports:
     made = Imports()
-    monkeypatch.setattr(offline, "import_directory", made)
+    monkeypatch.setattr("mesos_actor.apps.cli.operators.registry.import_directory", made)
     return made
 
 

@@ -641,7 +641,7 @@ def test_another_system_is_told_what_works_there(monkeypatch: pytest.MonkeyPatch
 def test_libraries_that_are_too_old_for_unauthenticated_clients_are_named(
     monkeypatch: pytest.MonkeyPatch, http: str, aiohttp: str, protobuf: str, named: list[str]
 ) -> None:
-    monkeypatch.setattr("importlib.metadata.version", {"aiohttp": aiohttp, "protobuf": protobuf}.get)
+    monkeypatch.setattr("mesos_actor.apps.daemon.start_config.version", {"aiohttp": aiohttp, "protobuf": protobuf}.get)
 
     assert [text.split()[0] for text in load_config({"http": http}, {}).library_warnings()] == named
 

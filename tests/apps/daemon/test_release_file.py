@@ -61,7 +61,7 @@ def test_a_directory_of_a_newer_release_is_refused(tmp_path: Path, text: str, re
 
 @pytest.mark.parametrize(("release", "is_refused"), [(None, True), ("0.8", True), ("0.9", False)])
 def test_an_agent_skips_no_release_while_its_tasks_run(tmp_path, monkeypatch, release, is_refused):
-    monkeypatch.setattr("mesos_actor.isolation.launcher.container.running_in", lambda _directory: ["training.0"])
+    monkeypatch.setattr("mesos_actor.apps.daemon.release_file.running_in", lambda _directory: ["training.0"])
     (tmp_path / "launcher").mkdir()
     if release:
         (tmp_path / RELEASE_FILE).write_text(release)

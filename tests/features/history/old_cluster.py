@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.master import Master
-from mesos_actor.apps.cli import app, events, history, logs
+from mesos_actor.apps.cli import app, events, history, logs, show
 from mesos_actor.features.history.job_rows import to_row
 from mesos_actor.features.history.shell.port import HistoryPort
 from mesos_actor.features.history.shell.store import HistoryStore
@@ -27,7 +27,7 @@ from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.history import DAY_US, HistoryRows
 from mesos_actor.protocol.messages.registry import CollectRecords, FrameworkRecord
-from mesos_actor.runtime import moments, progress
+from mesos_actor.runtime import progress
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.moments import period_us
@@ -208,7 +208,7 @@ def type_command(sim: SimCluster, line: str, principal: str = "ann") -> Typed:
         patch.setattr(events, "period_us", lambda since, until, _now: period_us(since, until, now))
         patch.setattr(history, "period_us", events.period_us)
         patch.setattr(logs, "period_us", events.period_us)
-        patch.setattr(moments, "period_us", events.period_us)
+        patch.setattr(show, "period_us", events.period_us)
         _count_work(sim, patch, cost)
         status = _run(shlex.split(line))
 

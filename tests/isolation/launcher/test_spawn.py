@@ -5,7 +5,6 @@ import pwd
 import resource
 import sys
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -255,21 +254,12 @@ def test_confinement_is_asked_for_in_the_child_and_its_refusal_is_reported(
         os.chdir(fields["cwd"])
 
     (tmp_path / "inner").mkdir()
-    monkeypatch.setitem(sys.modules, "mesos_actor.isolation.confinement.entry", SimpleNamespace(enter=enter))
+    monkeypatch.setattr("mesos_actor.isolation.launcher.spawn.enter", enter)
 
     assert output(program(tmp_path, "pwd", confine={"cwd": f"{tmp_path}/inner"})) == (0, f"{tmp_path}/inner\n")
     assert "ENTERED" not in os.environ
     with pytest.raises(SpawnError, match="confined no more"):
         spawn(program(tmp_path, "true", confine={"refuse": True}))
-
-
-def test_confinement_that_this_launcher_does_not_have_fails_the_launch(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setitem(sys.modules, "mesos_actor.isolation.confinement.entry", None)
-
-    with pytest.raises(SpawnError, match="confine: this launcher cannot confine a command"):
-        spawn(program(tmp_path, "true", confine={"root": "/x"}))
 
 
 def test_a_confined_command_does_not_get_a_file_that_was_linked_as_its_output(tmp_path: Path) -> None:

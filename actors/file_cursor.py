@@ -8,7 +8,7 @@
     it was truncated    as by `> /dev/stderr`: the cursor lies beyond the end, and starts again at 0
 
 At the file's end, a reader sets `ReadFile.wait_ms`, and the agent answers when there is news. Only a file that nobody
-watches is polled: one outside the sandbox, one on a host of 0.7, or one beyond the host's limits.
+watches is polled: one outside the sandbox, or one beyond the host's limits.
 """
 
 from typing import NamedTuple

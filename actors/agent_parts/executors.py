@@ -225,8 +225,7 @@ class Executors:
             if endpoint := self._settings.http_endpoint:
                 launch = with_mesos_environment(launch, endpoint, info.executor_id, role, info.shutdown_grace_ms)
             owner = framework.info.principal
-            release = self._registration.cluster_release
-            launch = with_access(launch, self._workload.access, owner, role, request.secrets, release)
+            launch = with_access(launch, self._workload.access, owner, role, request.secrets)
             executor.requested_size = size_of(executor, self._workload, self._settings, ctx.node)
             launch = with_size(launch, executor.requested_size)
             launch = replace(launch, principal=owner, lease=self._registration.lease)

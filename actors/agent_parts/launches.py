@@ -18,7 +18,6 @@ from mesos_actor.protocol.messages.containers import ContainerExited, ContainerF
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
 from mesos_actor.protocol.messages.values.commands import OOM_KILLS_PROCESS
 from mesos_actor.protocol.ownership import TRUSTED
-from mesos_actor.protocol.releases import THIS, Release
 from mesos_actor.protocol.task_state import Notice, Reason, TaskState
 from mesos_actor.protocol.validation.network import BRIDGE
 
@@ -125,7 +124,6 @@ def with_access(
     owner: Principal,
     role: str,
     secrets: Sequence[SecretValue],
-    cluster_release: Release = THIS,
 ) -> LaunchContainer:
     """Add the launch's privacy and network, and those of `secrets` that its command names. Without an enforced table,
     only the tasks of an `owner` that holds the cluster's key may read that key."""
@@ -144,8 +142,7 @@ def with_access(
             secrets=named,
             segment=access.segment_of(owner, role),
             needs_personal_account=access.needs_personal_account(owner, launch.command.user),
-            # Nobody can be given that right until the upgrade is finished.
-            may_reach_metadata=access.may_reach_metadata(owner, role) or cluster_release < Release(0, 8),
+            may_reach_metadata=access.may_reach_metadata(owner, role),
         )
     return replace(launch, prefers_private=owner not in TRUSTED, secrets=named)
 

@@ -45,7 +45,7 @@ RUNS = (
     Column("SCHEDULED", lambda row: row["scheduled"] + _origin(row)),
     Column("JOB", lambda row: id_number(row["framework_id"]) if row["framework_id"] else "", right=True),
     Column("ENDED", "ended", optional=2),
-    Column("OUTCOME", lambda row: row["outcome"] or ("queued" if row.get("queued") else "none yet"), prose=True),
+    Column("OUTCOME", lambda row: row["outcome"] or ("queued" if row["queued"] else "none yet"), prose=True),
 )
 """The columns of `cron history`."""
 MAX_NAMED_TIMES = 5
@@ -53,13 +53,13 @@ MAX_NAMED_TIMES = 5
 
 
 def _count_current_runs(runs: list[Row]) -> str:
-    queued = sum(run.get("queued", False) for run in runs)
+    queued = sum(run["queued"] for run in runs)
     started = sum(not run["outcome"] for run in runs) - queued
     return f"{started}, {queued} queued" if queued else str(started)
 
 
 def _origin(run: Row) -> str:
-    if run.get("backfill"):
+    if run["backfill"]:
         return " (backfill)"
     return " (manual)" if run["manual"] else ""
 

@@ -32,7 +32,6 @@ from mesos_actor.protocol.messages.results import (
     SavedJobs,
 )
 from mesos_actor.protocol.ownership import may_act_for
-from mesos_actor.protocol.releases import Release, parse_release
 from mesos_actor.protocol.senders import Sender
 
 TIMER = "old-results"
@@ -83,8 +82,7 @@ class Reminders(ProblemSource):
         self._poll_later(ctx, self._tables.settings.chore_interval_us(POLL_US))
 
     def _poll(self, ctx: Context) -> None:
-        if parse_release(self._cluster.finished_release) >= Release(0, 8):
-            ctx.send(RESULTS, AskSavedJobs(OperationId(f"old-{ctx.now_us}"), "find-old"))
+        ctx.send(RESULTS, AskSavedJobs(OperationId(f"old-{ctx.now_us}"), "find-old"))
 
     # -- fetches and deletions
 

@@ -23,7 +23,6 @@ from mesos_actor.protocol.messages.containers import GarbageCollected, RemoveSan
 from mesos_actor.protocol.messages.records import UserRecord
 from mesos_actor.protocol.messages.results import DeleteResults, JobResults, ReportResults, ResultsDeleted
 from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.senders import Sender
 
 LOST_PREFIX = "lost-results/"
@@ -100,7 +99,7 @@ class UnfetchedResults:
         self._has_reported |= bool(report.old or report.lost)
 
         registration = self._agent.registration
-        if self._has_reported and registration.connected and registration.cluster_release >= Release(0, 8):
+        if self._has_reported and registration.connected:
             ctx.send(registration.master, report)
 
     @handles(DeleteResults, sender=Sender.ANYBODY)

@@ -130,8 +130,8 @@ class SignIn(Message, frozen=True):
     link: Id[str] = ""
     """If set, the sender's link with this digest is spent, and `digest` is that of a session."""
     signs_out: Id[str] = ""
-    """If set, the sender's session with this digest ends instead, unless it has ended already. `digest` is then empty,
-    so that a leader which ignores this field refuses the request."""
+    """If set, the sender's session with this digest ends instead, unless it has ended already. `digest` is then
+    empty."""
 
 
 class RevokeKeys(Message, frozen=True):

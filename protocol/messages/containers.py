@@ -103,7 +103,7 @@ class LaunchContainer(Message, frozen=True):
     lease: Lease | None = None
     """The command starts only while this lease lasts, with its renewals. Otherwise the launch fails as `host`."""
     may_reach_metadata: bool = False
-    """Set if its owner has the right `metadata` in its role, or the upgrade to 0.8 is not finished."""
+    """Set if its owner has the right `metadata` in its role."""
 
     @property
     def avoids_metadata(self) -> bool:

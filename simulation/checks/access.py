@@ -51,7 +51,6 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.messages.watching import Changes
 from mesos_actor.protocol.ownership import LOCAL, SCHEDULERS_PRINCIPAL, TRUSTED, may_act_for
-from mesos_actor.protocol.releases import Release
 from mesos_actor.simulation.checks.base import AGENT, ClusterInvariant
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
@@ -159,7 +158,7 @@ class TasksRunAsGranted(KnowsTheRules):
         if launch.private and all(launch.segment not in _segments(rules) for rules in in_role):
             self.fail(f"a task of {owner!r} runs in the segment {launch.segment}")
         has_right = any("metadata" in rule.rights for rules in in_role for rule in rules)
-        if launch.may_reach_metadata and not has_right and agent.actor.registration.cluster_release >= Release(0, 8):
+        if launch.may_reach_metadata and not has_right:
             self.fail(f"a task of {owner!r} in the role {entry.role!r} reaches the metadata service")
         team = launch.team_name
         teams = {role.partition("/")[0] for rule in self.rules(owner, since) for role in rule.roles} - {"*"}

@@ -1,8 +1,8 @@
 """Keeps the access table on while the cluster has users, whose tasks would otherwise run as whoever runs each agent.
 
-Requests that would leave users without a table are refused. Users also arrive without a request: in the registry of a
-release before 0.8, or as a key in a file. The leader then turns the table on by itself, but not before the upgrade to
-0.8 is finished: hosts of 0.7 do not know the teams' accounts, and the way back must stay open.
+Requests that would leave users without a table are refused. Users also arrive without a request: as a key in a
+file, or in a registry of an old release. The leader then turns the table on by itself. For an old registry it waits for
+`finish-upgrade`: a user's team gets the roles of the user's volumes, which only the started hosts can report.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -24,11 +24,11 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.new_teams import own_team, taken_names
 from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.passed_variables import is_passed
-from mesos_actor.protocol.releases import Release, parse_release
+from mesos_actor.protocol.releases import FIRST_WITH_TEAMS, parse_release
 from mesos_actor.protocol.resources.details import NO_DETAILS
 from mesos_actor.protocol.validation.access import changed_table
 
-NEEDS_TABLE = "A user needs a team, or would run tasks as whoever runs each agent; invite with mesos-actor 0.8 or later"
+NEEDS_TABLE = "A user needs a team, or would run tasks as whoever runs each agent"
 """The refusal of an invitation for a user while the access table is off."""
 
 
@@ -71,7 +71,7 @@ class FirstTable(TermPart):
     def check(self, ctx: Context) -> None:
         """Propose the table that the cluster's users need, unless one is enforced."""
         cluster = self.cluster
-        if cluster.access.enforced or parse_release(cluster.finished_release) < Release(0, 8):
+        if cluster.access.enforced or parse_release(cluster.finished_release) < FIRST_WITH_TEAMS:
             return
         if not (users := users_of(cluster, ctx.now_us)):
             return

@@ -71,7 +71,6 @@ from mesos_actor.protocol.ownership import TRUSTED
 from mesos_actor.protocol.priorities import EXCLUSIVE_LABEL
 from mesos_actor.protocol.resources.bundle import Resources, total
 from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
-from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX
 
 MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
@@ -204,7 +203,6 @@ class ClusterState:
         entry.info = record.info
         entry.key_id = record.key_id
         entry.admitted_us = record.since_us
-        self.update_impaired(entry)
         self.host_kinds.put(entry.agent_id, entry.info)
         self.scheduling.describe_host(HostSpec.of(entry.agent_id, entry.info))
         if entry.info.ephemeral:
@@ -226,16 +224,14 @@ class ClusterState:
             return ""
 
         agent = self.agents[agent_id]
-        if _lacks_team_accounts(agent) and framework.info.user.startswith(ACCOUNT_PREFIX):
-            return f"the host needs mesos-actor 0.8 for the Unix user {framework.info.user}"
         for kind, image_types in framework.obstacles.items():
             if agent.has_condition(kind) and agent.image_types in image_types:
                 return OBSTACLES[kind]
         return ""
 
     def update_impaired(self, entry: AgentEntry) -> None:
-        """Follow a change of the agent's conditions or release."""
-        if _lacks_team_accounts(entry) or any(map(entry.has_condition, OBSTACLES)):
+        """Follow a change of the agent's conditions."""
+        if any(map(entry.has_condition, OBSTACLES)):
             self.impaired.add(entry.agent_id)
         else:
             self.impaired.discard(entry.agent_id)
@@ -716,10 +712,6 @@ class ClusterState:
             self._count_executor(framework, entry, -1)
             self.changes.note(("executor", agent.agent_id, framework, executor))
         return entry
-
-
-def _lacks_team_accounts(agent: AgentEntry) -> bool:
-    return agent.info.agent_release < releases.Release(0, 8)
 
 
 def _discard[K, V](index: dict[K, dict[V, None]], key: K, value: V) -> None:

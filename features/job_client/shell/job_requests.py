@@ -24,22 +24,10 @@ class JobEnded(Unavailable):
     """The error for an instruction to a job that has ended: no scheduler took the instruction, and none will."""
 
 
-_NEW_IN_0_8: dict[type[Struct], str] = {
-    instructions.Describe: "updating a job's name or comment",
-    instructions.Reopen: "requeueing a task that has ended",
-    instructions.Backfill: "a backfill",
-    instructions.CancelBackfill: "a backfill",
-    instructions.Rerun: "the rerun of a colleague's cron job",
-}
-
-
 async def instruct(client: Client, framework_id: str, instruction: Struct) -> bytes:
     """Return the scheduler's answer, waiting for one that the cluster is starting. Raises InvalidInput, Unavailable."""
     addition = _find_addition(instruction)
     release = str(releases.THIS) if addition else ""
-    if type(instruction) in _NEW_IN_0_8:  # an older scheduler would only call it malformed
-        addition = _NEW_IN_0_8[type(instruction)]
-        release = "0.8"
     message = Instruct(new_id(), FrameworkId(framework_id), instructions.encode(instruction), addition, release)
     deadline_s = time.monotonic() + START_TIMEOUT_S
     while True:

@@ -235,7 +235,7 @@ class BatchGroup:
         if self._is_too_long_for(offer):
             return "the task's time limit is above the maximum there"
         if self.has_relations and not (offer.assigned or self.spec.gang):
-            return "only a leader of 0.8 or later keeps these tasks apart"
+            return "the offer names no tasks, so it may not keep these apart"
         return first_unmet(self.constraints, offer) or self._volume_refusal(offer)
 
     def _volume_refusal(self, offer: Offer) -> str | None:

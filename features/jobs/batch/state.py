@@ -185,8 +185,8 @@ class BatchState(BatchOrder):
         return ""
 
     def shares(self, offer: Offer) -> dict[PendingQueue, int]:
-        """Return how many waiting instances of each queue the offer is for. A leader of 0.7 does not say, and its offer
-        is for as many as fit."""
+        """Return how many waiting instances of each queue the offer is for. An offer that names no tasks, as for a
+        stored demand without keys, is for as many as fit."""
         assigned = dict(offer.assigned)
         shares = {}
         available = offer.resources

@@ -10,8 +10,6 @@ the agent comes without the task or is given up.
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 
-from msgspec.structs import replace
-
 from mesos_actor.actors.actor import SECOND_US, Context, handles
 from mesos_actor.actors.composition import after_commit, after_refusal, on_event, timer
 from mesos_actor.actors.master_parts.inspection.queries import Candidate, View, number_position
@@ -24,7 +22,6 @@ from mesos_actor.features.jobs.hosting.requests import Jobs
 from mesos_actor.protocol.ids import FrameworkId, id_number, is_sidecar
 from mesos_actor.protocol.messages.jobs import JobWait, ReportWait, is_batch
 from mesos_actor.protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait
-from mesos_actor.protocol.releases import Release, parse_release
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.protocol.validation.rules import demands_error
@@ -193,10 +190,7 @@ class DormantJobs:
             framework = self._cluster.frameworks[framework_id]
             assert framework.job is not None
             max_bytes = self._jobs.max_bytes(framework.info.principal)
-            wait = self.waits[framework_id]
-            if parse_release(self._cluster.finished_release) < Release(0, 8):  # the woken scheduler declares again
-                wait = replace(wait, demands=tuple(replace(demand, key="", preferred=()) for demand in wait.demands))
-            command = SetJobWait(framework_id, framework.job.next_index, wait, max_bytes)
+            command = SetJobWait(framework_id, framework.job.next_index, self.waits[framework_id], max_bytes)
 
             if not self._registry.propose(ctx, ("job-wait", self._registry.proposals), command):
                 self._timers.reset(ctx, "store-waits", RETRY_US)

@@ -384,7 +384,6 @@ class HostedScheduler(Actor):
             scheduler.restore = restore
         if isinstance(scheduler, Service):
             scheduler.owner = page.owner
-            scheduler.cluster_release = page.cluster_release
         if isinstance(scheduler, Batch) and restore.restored_us:
             self._restored = RestoredUpdates(scheduler)
         self.driver = FrameworkActor(scheduler, (self._master,), is_hosted=True)

@@ -32,7 +32,6 @@ from mesos_actor.protocol.messages.registry import (
     SetToldProblems,
 )
 from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.protocol.releases import Release, parse_release
 
 PORT = local("notices")
 """The address of the port that mails notices."""
@@ -182,9 +181,6 @@ class Notifier:
                     self._unstored[job_id] = None
 
     def _store(self, ctx: Context) -> None:
-        if parse_release(self._cluster.finished_release) < Release(0, 8):
-            return
-
         for job_id in list(islice(self._unstored, MAX_WRITES - self._registry.pending.count(SetToldProblems))):
             subject = ("told-problems", job_id)
             command = SetToldProblems(job_id, tuple(self._told[job_id].items()))

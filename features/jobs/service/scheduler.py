@@ -100,8 +100,6 @@ class Service(BuiltInFramework):
         self.spec = spec
         #: The principal with whose rights the service runs. A change of the owner restarts the scheduler.
         self.owner = ""
-        #: The release of the cluster's last finished upgrade, as of the start or the latest instruction.
-        self.cluster_release = ""
         self.addition = releases.find_addition(spec)
         self.name = spec.name
         self.roles = (spec.role,)
@@ -486,7 +484,6 @@ class Service(BuiltInFramework):
     def on_instruction(self, instruction: Instruction) -> None:
         try:
             request = instructions.decode(instruction.data)
-            self.cluster_release = instruction.cluster_release
             self.state.now_us = self._now_us()
             reply = self._execute(request)
         except (ValueError, InvalidInput) as error:
@@ -585,7 +582,7 @@ class Service(BuiltInFramework):
 
     def _guarding_volumes(self, spec: ServiceSpec) -> ServiceSpec:
         """Return the spec of a new version, whose hosts refuse it if a `VOLUME` of its images lacks a volume."""
-        if spec.has_image() and releases.parse_release(self.cluster_release) >= releases.Release(0, 8):
+        if spec.has_image():
             return msgspec.structs.replace(spec, requires_volumes=True)
         return spec
 

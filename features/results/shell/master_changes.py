@@ -21,7 +21,7 @@ async def copy_to(client: Client, master: str) -> str:
     while True:
         answer = await client.ask(results, request, request.operation_id, client.timeout_s)
         if not isinstance(answer, CopyProgress):
-            return "it does not answer, or runs an older release"
+            return "it does not answer"
         if answer.has_ended:
             return answer.problem
         await asyncio.sleep(LOOK_AGAIN_S)

@@ -76,14 +76,12 @@ def test_a_task_that_prints_all_the_time_is_not_read_for_each_line(reads: list[R
     assert len([read for read in reads if read.wait_ms]) < 150  # answered at once, each line would take two
 
 
-@pytest.mark.parametrize("obstacle", ["an agent of 0.7", "too many readers", "no watch", "a restart"])
+@pytest.mark.parametrize("obstacle", ["too many readers", "no watch", "a restart"])
 def test_a_read_that_cannot_be_held_is_repeated_at_a_moderate_rate(
     obstacle: str, reads: list[ReadFile], capfd: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     on_message = FakeSandbox.on_message
-    if obstacle == "an agent of 0.7":
-        monkeypatch.setattr(HeldReads, "takes", lambda *_: False)
-    elif obstacle == "too many readers":
+    if obstacle == "too many readers":
         monkeypatch.setattr(held_reads, "MAX_HELD", 0)
     elif obstacle == "no watch":
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import mesos_actor
-from mesos_actor.features.job_client.shell.admitting import cluster_release
+from mesos_actor.features.job_client.shell.admitting import hidden_variables
 from tests.cluster.members import invite
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
@@ -167,8 +167,8 @@ def test_a_stored_service_keeps_its_version_until_its_credential_changes(
 ) -> None:
     text = f"name = 'web'\ncpus = 0.1\nenv = {{ PW = 'VALUE' }}\nshell = '''{SHOW}; exec sleep 999'''\n"
     file = cluster.write_file("web.toml", text.replace("VALUE", "earlier"))
-    with monkeypatch.context() as unfinished_upgrade:
-        unfinished_upgrade.setattr(cluster_release, "RELEASE_QUERY", "a query that the leader does not know")
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(hidden_variables, "looks_like_credential", lambda _name, _value: False)
         cluster.ok("apply", file, "--wait")
     assert "earlier" in cluster.ok("show", "--definition", "web")
     assert "unchanged" in cluster.ok("apply", file, "--json")
@@ -178,12 +178,3 @@ def test_a_stored_service_keeps_its_version_until_its_credential_changes(
     until(lambda: shown(PASSWORD) in cluster.cli("logs", "web").out, "the instance has the password")
     assert "unchanged" in cluster.ok("apply", file, "--json")
     check_hidden(cluster)
-
-
-def test_a_job_runs_and_says_so_while_an_upgrade_is_unfinished(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(cluster_release, "RELEASE_QUERY", "a query that the leader does not know")
-    ended = cluster.cli("run", "--key", "env_file=app.env", "--shell", "--", SHOW)
-    assert shown(PASSWORD) in ended.out
-    assert "until an operator runs finish-upgrade" in ended.err

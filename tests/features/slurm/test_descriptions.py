@@ -1,19 +1,13 @@
 """The name and the comments of `scontrol update` last as long as their job, whatever fails."""
 
-import asyncio
-
 import pytest
 
 from mesos_actor.actors.master_parts.access.authorizer import CONTROL_VERBS
-from mesos_actor.features.job_client.shell import job_requests
 from mesos_actor.features.slurm.descriptions import changed_records
-from mesos_actor.protocol import releases
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.instructions import Describe
-from mesos_actor.protocol.messages.clients import FinishUpgrade
 from mesos_actor.testing import SimCluster
-from tests.features.jobs.job_cluster import ask, instruct, processes
+from tests.features.jobs.job_cluster import instruct, processes
 from tests.features.slurm.simulated import FOREVER, entries, sbatch, slurm_cluster
 
 
@@ -40,43 +34,6 @@ def test_descriptions_outlast_the_scheduler_and_the_leader() -> None:
     instruct(sim, job, "describe", comment="")
     assert set(described(sim).values()) == {"second "}
     sim.check()
-
-
-class SimClient:
-    """As much of a client as `job_requests.instruct` needs."""
-
-    def __init__(self, sim: SimCluster) -> None:
-        self._sim = sim
-
-    async def request(self, message):
-        answer = ask(self._sim, message)
-        if not answer.ok:
-            raise InvalidInput(answer.text)
-        return answer
-
-
-@pytest.mark.slow
-def test_a_description_is_refused_until_the_upgrade_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(releases, "THIS", releases.Release(0, 7))
-    sim = slurm_cluster(lambda _: FOREVER)
-    job = sbatch(sim, "-J first --comment=a")
-    sim.run(5)
-    monkeypatch.setattr(releases, "THIS", releases.Release(0, 8))
-    leader = sim.leading_host()
-    leader.crash()
-    leader.start()
-    sim.run(20)
-
-    def update() -> None:
-        asyncio.run(job_requests.instruct(SimClient(sim), job, Describe("second", "b")))
-
-    with pytest.raises(InvalidInput, match=r"name or comment: is new in mesos-actor 0\.8.*finish-upgrade"):
-        update()
-    assert set(described(sim).values()) == {"first a"}
-
-    assert ask(sim, FinishUpgrade(OperationId("finish"), "0.8"), "cluster").ok
-    update()
-    assert set(described(sim).values()) == {"second b"}
 
 
 @pytest.mark.parametrize(

@@ -102,9 +102,9 @@ def test_what_is_missing_is_said_with_its_packages() -> None:
     assert "(Debian, Fedora: iproute2 nftables)" in described(["ip", "nft"])
 
 
-def test_a_task_from_before_the_upgrade_keeps_the_metadata_service() -> None:
-    old = replace(endpoint(2), team_number=1)
-    new = replace(endpoint(3), team_number=1, avoids_metadata=True)
+def test_only_a_task_without_the_right_loses_the_metadata_service() -> None:
+    with_right = replace(endpoint(2), team_number=1)
+    without_right = replace(endpoint(3), team_number=1, avoids_metadata=True)
 
-    listed = rules(PLAN, [old, new]).partition("set without_metadata {")[2].partition("}")[0]
+    listed = rules(PLAN, [with_right, without_right]).partition("set without_metadata {")[2].partition("}")[0]
     assert [PLAN.link(number) in listed for number in (2, 3)] == [False, True]

@@ -22,9 +22,8 @@ from mesos_actor.protocol.messages.access import (
     SecretValue,
     SetHttpSecret,
 )
-from mesos_actor.protocol.messages.clients import FinishUpgrade, Instruct, Query
+from mesos_actor.protocol.messages.clients import FinishUpgrade, Instruct
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.new_teams import new_team
 from mesos_actor.protocol.releases import Release
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import cancel, outcome, submit
@@ -92,13 +91,15 @@ def root_problem(sim: SimCluster) -> Any:
     return next((row for row in rows(sim, "cluster", "problems") if row["kind"] == "users-run-as-root"), None)
 
 
-def test_users_go_on_working_on_old_hosts_until_the_upgrade_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_users_of_an_old_registry_go_on_working_until_the_upgrade_is_finished(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     with monkeypatch.context() as earlier_release:
         earlier_release.setattr(releases, "THIS", Release(0, 7))
         sim = cluster(agents=0)
-        sim.add_agent(settings={"version": "0.7.0"})
         with users_without_table(sim, monkeypatch):
             sim.run(3)
+    sim.add_agent()
     restart_master(sim)
 
     assert outcome(sim, submit(sim, "batch", {"name": "during", "task": [TASK]}, "ann")).startswith("finished")
@@ -107,23 +108,6 @@ def test_users_go_on_working_on_old_hosts_until_the_upgrade_is_finished(monkeypa
     assert ask(sim, "cluster", FinishUpgrade(OperationId("finish"), str(releases.THIS))).ok
     sim.run(1)
     assert sim.leader.cluster.access.users_of("ann") == ("mesos-team-ann",)
-
-
-def test_a_teams_account_waits_for_a_host_that_knows_it() -> None:
-    sim = cluster(agents=0)
-    sim.add_agent(settings={"version": "0.7.0"})
-    sim.run(3)
-    assert ask(sim, "cluster", ChangeAccess(OperationId("team"), (new_team("ads", "ann"),))).ok
-    launches = record_launches(sim)
-
-    job = submit(sim, "batch", {"name": "b", "role": "ads", "task": [TASK | {"instances": 8}]}, "ann")
-    sim.run(30)
-    why = ask(sim, "ann", Query(OperationId("why"), "why", {"framework_id": job}))
-    assert "needs mesos-actor 0.8 for the Unix user mesos-team-ads" in str(why.rows)
-
-    sim.add_agent()
-    assert outcome(sim, job).startswith("finished")
-    assert {host for host, _ in launches} == {"agent1"}
 
 
 def test_users_keep_their_secrets_and_volumes_and_get_no_others(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -106,15 +106,15 @@ def test_a_takeover_takes_the_user_of_the_role_also_before_an_upgrade_is_finishe
     assert [row["user"] for row in rows(sim, "frameworks", "cluster")] == [role]
 
 
-@pytest.mark.parametrize(("upgrade", "is_guarded"), [("finished", True), ("unfinished", False)], indirect=["upgrade"])
-def test_the_metadata_service_is_closed_once_its_right_can_be_given(upgrade: None, is_guarded: bool) -> None:
+@pytest.mark.usefixtures("upgrade")
+def test_the_metadata_service_is_closed_without_its_right() -> None:
     sim = cluster(agents=1, resources=RESOURCES)
     data_of(ask(sim, ChangeAccess(ID, (ADS,)), "cluster"))
     submit(sim, "service", WEB | {"role": "ads"}, "carol")
     sim.run(5)
 
     (container,) = sim.agents[0].survivors.containers.values()
-    assert container.launch.avoids_metadata is is_guarded
+    assert container.launch.avoids_metadata
 
 
 def test_the_simulator_notices_another_teams_user(sim: SimCluster, monkeypatch: pytest.MonkeyPatch) -> None:

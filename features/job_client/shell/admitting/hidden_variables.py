@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any
 
-from mesos_actor.features.job_client.shell.admitting.cluster_release import has_release
 from mesos_actor.features.job_client.shell.admitting.configuration import read_by_template, with_env_files
 from mesos_actor.features.job_client.shell_variables import looks_like_credential
 from mesos_actor.features.jobs.specs.fields import TABLES_WITH_WORKDIRS, tables_in
@@ -19,15 +18,11 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValue
 from mesos_actor.protocol.passed_variables import LASTING_PREFIX, OF_A_FILE
-from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.variables import VARIABLE
 from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.connection import Connection
-from mesos_actor.runtime.progress import tell
 
 type Table = dict[str, Any]
-NOT_HIDDEN = "the values of env_file and credentials in `env` are not kept secret until an operator runs finish-upgrade"
-"""The notice for a cluster whose masters could still go back to a release that would delete the secrets."""
 
 
 def with_credentials_marked(job: Table, find_stored: Callable[[], Sequence[object]]) -> Table:
@@ -69,9 +64,6 @@ def hide(cluster: Connection, job: Table, *, batch_secret: str, owners_job: str,
     job with the id `owners_job`, or else to this user. Raises InvalidInput, Unavailable.
     """
     if cluster.insecure:  # there are no secrets then
-        return _change_tables(job, _without_env_file)
-    if not has_release(cluster, Release(0, 8)):
-        tell(NOT_HIDDEN)
         return _change_tables(job, _without_env_file)
 
     role = Role(job.get("role", "*"))

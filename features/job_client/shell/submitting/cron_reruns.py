@@ -10,14 +10,12 @@ from datetime import datetime
 from typing import Any
 
 from mesos_actor.features.job_client.shell import jobs
-from mesos_actor.features.job_client.shell.admitting.cluster_release import has_release
 from mesos_actor.features.jobs.cron import SCHEDULED_TIME
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.summary import CRON_LABEL, START_TIMEOUT_S, has_ended
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.protocol.ids import id_number
-from mesos_actor.protocol.releases import Release
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
 lazy from mesos_actor.protocol.rows.jobs import JobRow
@@ -33,8 +31,6 @@ def read_stored_batch(cluster: Connection, run: JobRow) -> Table | None:
     cron_id = run["labels"].get(CRON_LABEL)
     cron_jobs = cluster.query("frameworks", {"framework_id": cron_id}) if cron_id else []
     if not cron_jobs or has_ended(cron_jobs[0]) or cron_jobs[0]["principal"] != run["principal"]:
-        return None
-    if not has_release(cluster, Release(0, 8)):
         return None
 
     try:

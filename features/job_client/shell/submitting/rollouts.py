@@ -23,7 +23,7 @@ from mesos_actor.runtime.progress import activity, tell
 lazy from mesos_actor.protocol.rows.jobs import JobRow
 
 LOOK_AGAIN_S = 0.5
-"""The polling interval for a scheduler that holds no question: one of 0.7, or one that is away or busy."""
+"""The polling interval for a scheduler that holds no question, because it is away or busy."""
 PAUSE_PER_INSTANCE_S = 0.001
 """The pause before the next question, for each unsettled instance in an answer."""
 PROGRESS_S = 10.0
@@ -189,15 +189,13 @@ async def _watch(client: Client, row: Mapping[str, Any]) -> dict[str, Any] | Non
 
 def _next_state(cluster: Connection, row: Mapping[str, Any]) -> dict[str, Any]:
     """Return the service's state as soon as it differs from `row`, or else after a while."""
-    pause_s = LOOK_AGAIN_S
-    if "digest" in row:
-        # A state with thousands of instances changes all the time, and is expensive to send.
-        time.sleep(min(LOOK_AGAIN_S, PAUSE_PER_INSTANCE_S * len(row["copies"])))
-        asked_s = time.monotonic()
-        state = cluster.ask(partial(_watch, row=row))
-        pause_s = max(0.0, asked_s + LOOK_AGAIN_S - time.monotonic())
-        if state is not None and (state["digest"] != row["digest"] or not pause_s):
-            return state
+    # A state with thousands of instances changes all the time, and is expensive to send.
+    time.sleep(min(LOOK_AGAIN_S, PAUSE_PER_INSTANCE_S * len(row["copies"])))
+    asked_s = time.monotonic()
+    state = cluster.ask(partial(_watch, row=row))
+    pause_s = max(0.0, asked_s + LOOK_AGAIN_S - time.monotonic())
+    if state is not None and (state["digest"] != row["digest"] or not pause_s):
+        return state
 
     time.sleep(pause_s)
     return instruct_service(cluster, the_service(cluster, row["framework_id"]), instructions.Show(brief=True))

@@ -19,7 +19,7 @@ from mesos_actor.protocol.errors import MesosActorError
 NAME = "MESOS_ACTOR_SLURM_KEEPER"
 """The variable with the name of the keeper's socket."""
 LASTS = "MESOS_ACTOR_SLURM_BRIDGE_LASTS"
-"""The variable that asks a bridge to serve further keepers after the first. One of release 0.7 ignores it, and ends."""
+"""The variable that asks a bridge to serve further keepers after the first."""
 STEP_SERVER = "server"
 """The name under which the node starts its step server (steps/server.py) in place of a keeper."""
 NO_KEEPERS = 3

@@ -41,11 +41,11 @@ def test_an_offer_is_used_for_the_tasks_that_it_names() -> None:
     assert not batch.departs_from_offer
 
 
-def test_a_leader_that_names_no_tasks_places_none_with_a_relation() -> None:
+def test_an_offer_that_names_no_tasks_places_none_with_a_relation() -> None:
     batch = state({"name": "t", "instances": 2, "constraints": ["hostname:UNIQUE"]})
 
     assert batch.place(offer()) == []
-    assert batch.refusal(offer()) == "only a leader of 0.8 or later keeps these tasks apart"
+    assert batch.refusal(offer()) == "the offer names no tasks, so it may not keep these apart"
 
 
 def test_a_group_waits_for_the_groups_it_comes_after() -> None:

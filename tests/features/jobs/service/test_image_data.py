@@ -1,5 +1,6 @@
 """Hosts are told to refuse each new version whose image would lose the data of a `VOLUME`, whoever has submitted it."""
 
+from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import instruct, submit
@@ -32,14 +33,13 @@ def test_a_new_service_is_checked_also_after_a_change_of_leader():
     assert launches == {"0": True, "1": True}
 
 
-def test_a_stored_service_is_checked_from_its_next_version_on():
+def test_a_stored_service_is_checked_from_its_next_version_on(monkeypatch):
     sim = cluster(agents=1)
     launches = guarded_launches(sim)
-    finished = sim.leader.cluster.finished_release
-    sim.leader.cluster.finished_release = "0.7"
-    service = submit(sim, "service", SERVICE)
-    sim.run(5)
-    sim.leader.cluster.finished_release = finished
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(Service, "_guarding_volumes", lambda _service, spec: spec)
+        service = submit(sim, "service", SERVICE)
+        sim.run(5)
     instruct(sim, service, "apply", spec=SERVICE | {"instances": 2})
     sim.run(20)
     assert launches == {"0": False, "1": False}

@@ -50,7 +50,7 @@ _IFF_UP = 0x1
 _MAX_DESCRIPTORS = 1 << 30
 _CREDENTIALS = struct.Struct("3i")
 _HERE = b"the command is here"
-_SYS_SETFSUID = 122 if linux_calls.PROCESSOR == "x86_64" else 151  # a launcher of 0.7 has its own syscalls.py loaded
+_SYS_SETFSUID = 122 if linux_calls.PROCESSOR == "x86_64" else 151  # a launcher of 0.8 has its own syscalls.py loaded
 
 
 def enter(kinds: Sequence[str], joined: dict[str, str], maps: dict[str, list[list[int]]]) -> None:

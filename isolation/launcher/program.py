@@ -63,8 +63,6 @@ class Shortcut(NamedTuple):
     """The command that runs before the task's processes get SIGTERM (stop_hooks.py)."""
     least_limits: dict[str, int] = {}
     """The values to which lower soft limits are raised (`raise_soft_limits`)."""
-    notice: str = ""
-    """Unused and empty. It is still sent, because a launcher of 0.7 requires the field."""
 
 
 class Program(NamedTuple):
@@ -159,7 +157,9 @@ def decode_program(fields: dict[str, Any]) -> Program:
     if "shortcut" not in fields:
         return Program(**fields)
 
-    with_shortcut: dict[str, Any] = fields | {"shortcut": Shortcut(**fields["shortcut"])}
+    # An agent of 0.8 still sends an empty `notice`.
+    shortcut = {name: value for name, value in fields["shortcut"].items() if name != "notice"}
+    with_shortcut: dict[str, Any] = fields | {"shortcut": Shortcut(**shortcut)}
     return Program(**with_shortcut)
 
 

@@ -61,7 +61,6 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, ContainerSpec
-from mesos_actor.protocol.team_accounts import ACCOUNT_PREFIX
 from mesos_actor.protocol.validation.network import BRIDGE
 
 MAX_QUICK_FILES = 4
@@ -324,7 +323,7 @@ class Preparation:
         try:
             argv = list(added.argv) or argv_of(command)
             env = environment_of(launch, added.sandbox or sandbox.path, {**extra, **added.env}, added.defaults)
-            owner = _owner_on_host(command)
+            user = _user_on_host(command)
             own_limits = limits_of(command.rlimits)
             shell = shell_of(launch)
         except CommandError as error:
@@ -344,12 +343,6 @@ class Preparation:
             with contextlib.suppress(OSError):  # the launcher then writes the warning to standard error
                 add_warning(sandbox.path, confine["warning"])
                 del confine["warning"]
-
-        user = "" if owner is None else command.user
-        if owner is not None and user.startswith(ACCOUNT_PREFIX):
-            # The host need not list this account, and a launcher of 0.7 knows only those that it lists.
-            confine.setdefault("user", [owner.user_id, owner.group_id, list(owner.groups)])
-            user = ""
 
         stop_signal = 0
         if command.stop_signal is not None:
@@ -405,11 +398,13 @@ def _explain_locales(variables: dict[str, str]) -> str:
     )
 
 
-def _owner_on_host(command: Command) -> Owner | None:
-    """Return the account as which the launcher starts the command. None for the agent's own user, and for a container,
+def _user_on_host(command: Command) -> str:
+    """Return the user as whom the launcher starts the command. Empty for the agent's own user, and for a container,
     whose user is in `confine`. Raises CommandError.
     """
-    return owner_of(command.user) if command.container is None else None
+    if command.container is None and owner_of(command.user) is not None:
+        return command.user
+    return ""
 
 
 def _stop_signal_number(name: str, of_image: int) -> int:

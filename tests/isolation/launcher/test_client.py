@@ -150,18 +150,6 @@ def test_a_launcher_gets_no_field_that_it_does_not_know(tmp_path: Path) -> None:
     assert [message["id"] for message in said(client)] == ["ordinary"]
 
 
-def test_an_old_launcher_starts_a_task_without_the_check_that_it_lacks(tmp_path: Path) -> None:
-    client = LauncherClient(tmp_path, Mock(), lambda _listing: None)
-    client._loop = client._outlet = Mock()
-    with_link = TRUE._replace(links=[(b"data", b"/srv/data")])
-    client.launch("early", with_link)
-    client._on_message({"k": "welcome", "pid": 77, "fields": sorted(FIELDS - {"links"})})
-    client._on_all_listed()
-    client.launch("late", with_link)
-
-    assert {message["id"]: "links" in message for message in said(client)} == {"early": False, "late": False}
-
-
 @pytest.mark.parametrize("is_old", [True, False])
 def test_only_an_old_launcher_is_replaced_and_only_when_it_is_idle(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_old: bool

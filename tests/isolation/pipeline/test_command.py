@@ -1,6 +1,5 @@
 """Limits of a command's processes: what the launcher is handed, and what an agent without privileges refuses."""
 
-import os
 import resource
 from contextlib import nullcontext
 from pathlib import Path
@@ -28,7 +27,6 @@ from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit, SecretUse
 from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.team_accounts import account_id
 from tests.isolation.benches import launch
 from tests.isolation.container_ids import own_id
 from tests.saved_text import SAVED_FORMS
@@ -77,20 +75,11 @@ def test_privilege_is_a_capability(tmp_path: Path, content: str, found: bool) ->
     assert may_raise(str(tmp_path / "none")) is False
 
 
-def program(added: Contribution, *rlimits: RLimit, user: str = "") -> Program:
-    launch = LaunchContainer(A, FrameworkId("f"), Command(("true",), rlimits=rlimits, user=user), Resources())
+def program(added: Contribution, *rlimits: RLimit) -> Program:
+    launch = LaunchContainer(A, FrameworkId("f"), Command(("true",), rlimits=rlimits), Resources())
     return Preparation(
         Path("/w"), Isolation(), None, DEFAULT_SOURCES, Homes(Path("/w"), ContainerSettings(), tuple)
     ).program(launch, Sandbox("/s", None), added)
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can start a command as another user")
-def test_a_launcher_need_not_know_a_teams_account() -> None:
-    started = program(Contribution(), user="mesos-team-ann")
-
-    number = account_id("mesos-team-ann")
-    assert started.user == ""
-    assert started.confine == {"user": [number, number, [number]]}
 
 
 def test_rlimits_are_passed_to_the_launcher() -> None:

@@ -2,7 +2,7 @@
 
 A **gate** switches a behaviour on once the upgrade is finished, or only for hosts that are new enough:
 
-    if registration.cluster_release >= Release(0, 8):
+    if registration.cluster_release >= Release(0, 9):
 
 With `THIS` in place of the literal, the same line would switch the behaviour off again during every later upgrade.
 """

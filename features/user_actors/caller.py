@@ -25,7 +25,6 @@ from mesos_actor.features.user_actors.frames import (
     WireCall,
     encode,
     joined,
-    split_layout,
 )
 from mesos_actor.features.user_actors.stored_code import is_refusal
 from mesos_actor.features.workers.values import MAX_VALUE_BYTES, Outbox, Parcel
@@ -126,7 +125,7 @@ class _Channel:
         self.in_flight: deque[int] = deque()
         #: The leading pieces of the next result.
         self.pieces = bytearray()
-        self.is_probing = self.has_gap = self.takes_layouts = False
+        self.is_probing = self.has_gap = False
         self.heard(now_s)
 
     def heard(self, now_s: float) -> None:
@@ -216,7 +215,6 @@ class Caller:
                 self._end_session(channel, now_s, "it has closed the connection of a caller that was silent")
             return
         channel.session = reply.session
-        channel.takes_layouts = reply.takes_layouts
         channel.is_probing = False
         channel.reported = ""
         channel.since_s = now_s
@@ -398,12 +396,7 @@ class Caller:
             return
         epoch = location.epoch
         wire: list[WireCall] = [
-            (
-                call.handler,
-                call.arguments if channel.takes_layouts else split_layout(call.arguments)[1],
-                call.number,
-                (call.first_epoch or epoch) if call.retry else 0,
-            )
+            (call.handler, call.arguments, call.number, (call.first_epoch or epoch) if call.retry else 0)
             for call in calls
         ]
         oldest = next(iter(channel.open.values() or channel.waiting), None)

@@ -15,7 +15,6 @@ from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.user_actors.caller import IDLE_S, TICK_S, Call, Caller, Dialer
 from mesos_actor.features.user_actors.directory import HEARTBEAT_S
 from mesos_actor.features.user_actors.frames import (
-    BY_SUPERVISOR,
     REPLIES,
     Locate,
     Location,
@@ -195,7 +194,6 @@ class _Pending(msgspec.Struct):
     deadline_us: int
     on_answer: OnAnswer
     addition: str
-    request: SupervisorRequest
     repeats: Repeats[Node] = msgspec.field(default_factory=lambda: Repeats(FIRST_REPEAT_US, MAX_REPEAT_US))
     """The masters that have it, and have not answered."""
 
@@ -226,7 +224,7 @@ class ClientActor(CallbackActor):
         operation_id = _new_id(ctx)
         deadline_us = ctx.now_us + round(timeout_s * SECOND_US)
         self._pending[operation_id] = _Pending(
-            msgspec.json.encode(request), deadline_us, on_answer, releases.find_addition(request), request
+            msgspec.json.encode(request), deadline_us, on_answer, releases.find_addition(request)
         )
         if self._job:
             self._send(ctx, operation_id)
@@ -306,14 +304,6 @@ class ClientActor(CallbackActor):
                 if not self._search.follow(leader):
                     self._search.advance()
             self._retry_soon(ctx)
-        elif pending and isinstance(pending.request, Spawn) and _is_held_back(pending, message):
-            pending.request = msgspec.structs.replace(pending.request, spec=pending.request.spec.without_additions())
-            pending.data = msgspec.json.encode(pending.request)
-            pending.addition = releases.find_addition(pending.request)
-            # Under a new id, so that a second refusal of the first form does not end the request.
-            operation_id = _new_id(ctx)
-            self._pending[operation_id] = self._pending.pop(message.operation_id)
-            self._send(ctx, operation_id)
         else:
             refused = list(self._pending) if message.operation_id == self._submission else [message.operation_id]
             self._submission = OperationId("")
@@ -345,12 +335,6 @@ class ClientActor(CallbackActor):
 
     def _on_stop_request(self, ctx: Context, failover: bool) -> None:
         self._end(ctx, "closed")
-
-
-def _is_held_back(pending: _Pending, refusal: OperationResult | Refused) -> bool:
-    """Whether the leader may have refused a field that `spawn` has added by itself, as it does during an upgrade."""
-    is_of_leader = isinstance(refusal, OperationResult) and refusal.data != BY_SUPERVISOR
-    return is_of_leader and refusal.reason == "invalid" and pending.addition in ("layout", "fingerprint")
 
 
 def _new_id(ctx: Context) -> OperationId:

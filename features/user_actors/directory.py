@@ -423,9 +423,8 @@ class Directory:
             self._save(entry)
         records = {key: self._records[f"{_STATE}{entry.name}/{key}"] for key in self._state[entry.name]}
         spec = entry.spec
-        start = frames.Start(
-            self._records[_CODE + entry.code], spec.arguments, records, spec.layout, bool(spec.fingerprint)
-        )
+        code = self._records[_CODE + entry.code]
+        start = frames.Start(code, spec.arguments, records, spec.layout, stores_layouts=True)
         return frames.Grant(message.task_id, message.sent_s, commit, start)
 
     def _execute_for(self, parent: Entry, request: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
@@ -457,8 +456,6 @@ class Directory:
             workdir=parent.spec.workdir,
             surroundings=parent.spec.surroundings,
         )
-        if not parent.spec.fingerprint:  # the leader does not see this request, and the upgrade may be unfinished
-            spec = spec.without_additions()
         return msgspec.structs.replace(request, spec=spec, modules=parent.modules, requirements=requirements)
 
     def _commit(self, entry: Entry, report: frames.Report) -> str:

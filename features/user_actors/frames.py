@@ -39,7 +39,9 @@ MAX_NAMES = 1_000
 MAX_TEXT_CHARS = 8_000
 """A reason or traceback is cut to this length."""
 BY_SUPERVISOR = b"supervisor"
-"""The data of a refusal that comes from the supervisor, and not from the leader."""
+"""The data of a refusal that comes from the supervisor. Without it, a program of 0.8 takes the refusal for the
+leader's, and repeats its `spawn` without a fingerprint.
+"""
 PROGRAM = "program-"
 """The prefix of a program's identity, and thus of its channels."""
 TENURE_S = 20.0
@@ -126,7 +128,7 @@ class Request(Struct, array_like=True, frozen=True):
     answer: Answer | None = None
     """If set, the frame only answers a `question`."""
     takes_layouts: bool = False
-    """Whether results may begin with a layout, which release 0.7 cannot read."""
+    """Always true when sent. Only workers of 0.8 read it, and without it send results without their layouts."""
 
 
 class Reply(Struct, array_like=True, frozen=True):
@@ -155,7 +157,7 @@ class Reply(Struct, array_like=True, frozen=True):
     question: Question | None = None
     """If set, the frame only asks about the caller's large values."""
     takes_layouts: bool = False
-    """Whether arguments may begin with a layout, which release 0.7 cannot read."""
+    """Always true when sent. Only callers of 0.8 read it, and without it send arguments without their layouts."""
 
 
 class LaneAddress(Struct, frozen=True):
@@ -203,11 +205,7 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     layout: Blob = b""
     """That of the arguments."""
     fingerprint: Annotated[dict[Token, Token], Meta(max_length=8)] = {}
-    """Digests of the arguments and the code, by what they cover. Empty before the upgrade to 0.8 is finished."""
-
-    def without_additions(self) -> Spec:
-        """Return the spec as it may be stored before the upgrade to 0.8 is finished."""
-        return msgspec.structs.replace(self, layout=b"", fingerprint={})
+    """Digests of the arguments and the code, by what they cover. Empty if a release before 0.8 has stored it."""
 
 
 class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
@@ -377,7 +375,7 @@ class Start(Struct, frozen=True):
     layout: bytes = b""
     """That of the arguments."""
     stores_layouts: bool = False
-    """Whether receipts may have layouts, because the cluster cannot go back to 0.7."""
+    """Always true when sent. Only workers of 0.8 read it, and without it store receipts without their layouts."""
 
 
 class Grant(Struct, frozen=True, tag=True):

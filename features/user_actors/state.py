@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from mesos_actor.features.user_actors.frames import MAX_KEY_CHARS, Outcome, encode, split_layout
+from mesos_actor.features.user_actors.frames import MAX_KEY_CHARS, Outcome, encode
 from mesos_actor.protocol.errors import InvalidInput
 
 MAX_STATE_BYTES = 4 << 20
@@ -59,8 +59,7 @@ class DurableState:
     from `records`.
     """
 
-    def __init__(self, records: Mapping[str, bytes], epoch: int, stores_layouts: bool = False) -> None:
-        self._stores_layouts = stores_layouts
+    def __init__(self, records: Mapping[str, bytes], epoch: int) -> None:
         self.records = {key: value for key, value in records.items() if key[0] in (_VALUE, _LAYOUT)}
         self.committed = 0
         """The number of the last commit that the supervisor has confirmed."""
@@ -190,8 +189,6 @@ class DurableState:
 
     def put_receipt(self, channel: str, number: int, outcome: Outcome, data: bytes) -> None:
         """Keep the result of a call, with the next commit."""
-        if not self._stores_layouts:
-            _, data = split_layout(data)
         if len(data) > MAX_RECEIPT_BYTES:
             outcome = Outcome.UNKNOWN
             data = b"the call has run, but its result was too large to keep for a retry"

@@ -88,7 +88,6 @@ class Session:
         self.peer = b""
         self.heard_s = 0.0
         self.keep_s = 0
-        self.takes_layouts = False
         self.queue: deque[WireCall] = deque()
         self.started = 0
         #: The results from the index `confirmed` on, of which those before the index `sent` were sent.
@@ -146,7 +145,6 @@ class Mailbox:
             return
 
         session.keep_s = request.keep_s
-        session.takes_layouts |= request.takes_layouts
         if request.leave:
             self._forget(session)
             return
@@ -595,8 +593,6 @@ class Turns:
             self._starting = None
         if job.session is not None:
             self._note_receipt(job, outcome, data)
-            if not job.session.takes_layouts:
-                _, data = split_layout(data)
             job.session.results_bytes += len(data)
             self._state.after_commit(partial(self._mailbox.answer, job.session, job.position, outcome, data))
 

@@ -323,7 +323,7 @@ class Incarnation:
             self._close(refusal)
             return
 
-        self.state = DurableState(start.records, self.assignment.epoch, start.stores_layouts)
+        self.state = DurableState(start.records, self.assignment.epoch)
         self._turns = Turns(self.assignment.name, self._rng, self.state, self._mailbox, self)
         if self._observer is not None:
             self._observer.on_loaded(self)

@@ -6,10 +6,6 @@ import numpy as np
 import pytest
 
 from mesos_actor import Actor, InProcessCluster, InvalidInput
-from mesos_actor.features.user_actors.directory import Directory
-from mesos_actor.features.user_actors.frames import Spec
-from mesos_actor.protocol import releases
-from mesos_actor.testing import cluster
 
 SOURCE = """
 def helper(): return 1
@@ -19,7 +15,6 @@ class Base(Actor):
 class Holder(Base):
     def __init__(self, value=None): self.value = value
     def read(self): return self.value, helper() + self.two + 3
-    async def adopt(self, value): await self.spawn(Holder, value, name="child")
 """
 
 
@@ -61,25 +56,10 @@ def test_other_code_is_refused_until_the_actor_is_stopped(old: str, new: str) ->
         assert actors.spawn(changed, name="one").ask("read").result() == (None, 10)
 
 
-def test_a_program_of_the_previous_release_gets_the_actor(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_actor_that_was_stored_without_a_fingerprint_is_returned(monkeypatch: pytest.MonkeyPatch) -> None:
     with InProcessCluster() as actors:
-        actors.spawn(holder_class(), 1, name="one")
-        monkeypatch.setattr("mesos_actor.features.user_actors.cluster.fingerprint_of", lambda *_: {})
+        with monkeypatch.context() as patched:
+            patched.setattr("mesos_actor.features.user_actors.cluster.fingerprint_of", lambda *_: {})
+            actors.spawn(holder_class(), 1, name="one")
 
         assert actors.spawn(holder_class(), 1, name="one").ask("read").result() == (1, 6)
-
-
-def test_nothing_new_is_stored_before_the_upgrade_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
-    sim = cluster()
-    sim.run(3)
-    monkeypatch.setattr(releases, "THIS", releases.Release(releases.THIS.major, releases.THIS.minor + 1))
-    stored: list[Spec] = []
-    monkeypatch.setattr(
-        Directory, "_save", lambda self, entry, save=Directory._save: (stored.append(entry.spec), save(self, entry))
-    )
-
-    actors = sim.actors()
-    actors.spawn(holder_class(), (1,), name="one").ask("adopt", (2,)).result()
-
-    assert actors.lookup("child").ask("read").result() == ([2], 6)
-    assert {releases.find_addition(spec) for spec in stored} == {""}

@@ -175,14 +175,15 @@ def test_a_value_that_only_an_annotation_could_rebuild_is_refused(cluster: BaseC
 
 
 @pytest.mark.parametrize(("module", "frame"), [(caller, "Request"), (turns, "Reply")])
-def test_a_peer_of_the_previous_release_gets_no_layout(
-    monkeypatch: pytest.MonkeyPatch, module: Any, frame: str
-) -> None:
+def test_a_peer_of_0_8_is_asked_for_layouts(monkeypatch: pytest.MonkeyPatch, module: Any, frame: str) -> None:
     make = getattr(module, frame)
-    monkeypatch.setattr(module, frame, lambda *args, **fields: make(*args, **fields | {"takes_layouts": False}))
+    sent = []
+    monkeypatch.setattr(module, frame, lambda *args, **fields: sent.append(make(*args, **fields)) or sent[-1])
 
     with InProcessCluster() as cluster:
-        assert cluster.spawn(echo_class(Any)).ask("echo", (1, DAY)).result() == [1, "2026-01-02"]
+        assert cluster.spawn(echo_class(Any)).ask("echo", (1, DAY)).result() == (1, DAY)
+
+    assert {each.takes_layouts for each in sent} == {True}
 
 
 @pytest.mark.parametrize("annotation", [io.BytesIO, Callable[[], int], OrderedDict[str, int], list[Search] | None])

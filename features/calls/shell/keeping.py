@@ -12,7 +12,7 @@ import msgspec
 
 from mesos_actor.features.calls import wire
 from mesos_actor.features.workers.inbox import LOOK_AGAIN_S, no_space_text
-from mesos_actor.features.workers.shell.namespace import adopted
+from mesos_actor.features.workers.shell.namespace import adopted, own_script
 from mesos_actor.features.workers.shell.parcels import Pickling, pickled_in_parts
 from mesos_actor.features.workers.shell.store import HostStore
 from mesos_actor.features.workers.values import MAX_PARTS, Block, Keeping, Part, size_of
@@ -80,7 +80,7 @@ def keep(value: Any, keeping: Keeping, sandbox: Path) -> bytes:
     store = _own_store(sandbox)
     writer = _PartWriter(store, keeping)
     namespace = adopted()
-    how = Pickling(namespace.script if namespace else None, is_snapshot=True)
+    how = Pickling(namespace.script if namespace else own_script(), is_snapshot=True)
     is_list = isinstance(value, Generator)
     values: list[wire.KeptValue] = []
     inline_bytes = 0
@@ -90,8 +90,7 @@ def keep(value: Any, keeping: Keeping, sandbox: Path) -> bytes:
                 raise InvalidInput(f"keep: the generator has more than {MAX_PARTS:,} items; split the call")
             parcel = pickled_in_parts(item, how, writer, min(MAX_INLINE_BYTES, MAX_ALL_INLINE_BYTES - inline_bytes))
             inline_bytes += len(parcel.manifest.inline)
-            # A process of 0.7 may import this module after an upgrade, and its class lacks the last field.
-            values.append(wire.KeptValue(parcel.manifest, parcel.needs_credential, *filter(None, [parcel.names])))
+            values.append(wire.KeptValue(parcel.manifest, parcel.needs_credential, parcel.names))
 
         for part in writer.parts:
             with contextlib.suppress(FileExistsError):

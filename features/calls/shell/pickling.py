@@ -165,7 +165,7 @@ def _name(function: Any) -> str:
 def pickled_program(program: Program) -> Parcel:
     """Pickle the description of this process for the workers' settings. It is always fetched from here, so that no
     master and no agent's store gets it."""
-    return pickled_in_parts(program.encode(), Pickling(None), OUTBOX, inline_bytes=0)
+    return pickled_in_parts(program.encode(), Pickling(own_script()), OUTBOX, inline_bytes=0)
 
 
 def pickled_initializer(

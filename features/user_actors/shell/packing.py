@@ -33,6 +33,7 @@ from mesos_actor.features.user_actors.stored_code import (
     has_byte_code,
     needs_its_python,
 )
+from mesos_actor.features.workers.shell.lazy_imports import annotations_as_text, late_annotations
 from mesos_actor.features.workers.shell.modules import is_installed
 from mesos_actor.features.workers.shell.namespace import ABSENT, Script, adopted, fill_class, own_script, read_place
 from mesos_actor.features.workers.shell.parcels import CallPickler, Evaluated, Pickling, as_variable, pickled, prelude
@@ -56,21 +57,22 @@ class _Pickler(CallPickler):
     def reducer_override(self, obj: Any) -> Any:
         if isinstance(obj, Ref):  # its calls would bypass the turn's commit
             raise TypeError(f"{obj!r} cannot be pickled")
-        is_named = self.script is not None and self.script.name_of(obj).partition(".")[0] not in ("", *self.defining)
+        is_named = self.script.name_of(obj).partition(".")[0] not in ("", *self.defining)
         if isinstance(obj, type | FunctionType) and _is_by_value(obj.__module__) and not is_named:
             if isinstance(obj, type) and issubclass(obj, msgspec.Struct):
                 fix = "define it in a module beside the script, or make it a dataclass"
                 raise TypeError(f"{obj.__name__}: a msgspec.Struct of {obj.__module__} cannot be sent; {fix}")
-            self._note_annotations(obj)
+            if not late_annotations(obj):  # or else their evaluator travels, and takes its globals along
+                self._note_annotations(obj, obj.__annotations__)
         return super().reducer_override(obj)
 
-    def _note_annotations(self, obj: Any) -> None:
+    def _note_annotations(self, obj: Any, annotations: dict[str, Any]) -> None:
         # Code from `exec` has globals that are not those of the module that it names.
         module = sys.modules.get(obj.__module__)
         scope = obj.__globals__ if isinstance(obj, FunctionType) else getattr(module, "__dict__", {})
-        words = _NAMES(" ".join(map(str, getattr(obj, "__annotations__", {}).values())))
+        words = _NAMES(" ".join(map(str, annotations.values())))
         names = {word: scope[word] for word in words if word in scope and word != "__main__"}
-        if self.script is not None and scope is self.script.globals:
+        if scope is self.script.globals:
             self.names.update(names)
         elif names:
             self.annotated.append((obj, names))
@@ -96,6 +98,12 @@ class _PortablePickler(_Pickler):
             fill, attributes, program_has_it = rest[0]
             rest[0] = (*without_generated(obj, fill, attributes), program_has_it)
         return make, arguments, *rest
+
+    def unevaluated(self, owner: type | FunctionType, evaluator: FunctionType) -> dict[str, Any]:
+        """An evaluator has no source of its own, so the annotations go as text."""
+        texts = annotations_as_text(evaluator)
+        self._note_annotations(owner, texts)
+        return {"__annotations__": texts}
 
 
 def _is_by_value(module: str) -> bool:

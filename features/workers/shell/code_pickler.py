@@ -21,12 +21,7 @@ from typing import Any, NamedTuple
 import cloudpickle
 
 from mesos_actor.features.workers.shell.arrays import Reduced, reduce_array
-from mesos_actor.features.workers.shell.deferred import (
-    annotations_of,
-    lazy_submodules,
-    readable_annotations,
-    reduce_deferred,
-)
+from mesos_actor.features.workers.shell.deferred import DeferringPickler, reduce_deferred
 from mesos_actor.features.workers.shell.namespace import (
     PROGRAM_ID,
     RECEIVED_CLASSES,
@@ -151,12 +146,12 @@ class ScriptGlobals(NamedTuple):
     program_id: str
 
 
-class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
+class CodePickler(DeferringPickler):
     """The pickler for what goes to a worker."""
 
     dispatch_table = ChainMap({CodeType: _code}, _REDUCERS)
-    #: None: every function goes by value with its globals, as a program of the previous release expects.
-    script: Script | None = None
+    #: The script whose variables travel beside the pickle. Any other function takes its globals along.
+    script = Script(PROGRAM_ID, {})
     #: The definitions that go by value.
     defining: Collection[str] = ()
     #: Whether the value is one of the script's variables, whose locks belong to their process.
@@ -177,10 +172,8 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
             return NotImplemented
         if array := reduce_array(obj):
             return array
-        script = self.script
-        if script is None:
-            return super().reducer_override(obj)
 
+        script = self.script
         if (name := script.name_of(obj)) and (first := name.partition(".")[0]) not in self.defining:
             self.names.add(first)
             return find, (script.program_id, name)
@@ -196,12 +189,9 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         return reduce_deferred(obj) or reduce(obj) or NotImplemented
 
     def _reduce_function(self, function: FunctionType, script: Script) -> Any:
-        with readable_annotations(function):
-            reduced = super().reducer_override(function)
+        reduced = super().reducer_override(function)
         if reduced is not NotImplemented and function.__globals__ is vars(functools) and "registry" in vars(function):
             return _dispatch_again, (dict(vars(function)["registry"]),)
-        if reduced is not NotImplemented:
-            reduced[2][1]["_cloudpickle_submodules"] += lazy_submodules(function, global_names(function.__code__))
         # `__name__` does not tell: libraries such as attrs generate methods in changed copies of the script's globals.
         if reduced is NotImplemented or function.__globals__ is not script.globals or self.is_snapshot:
             return reduced
@@ -219,9 +209,6 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
 
         make, arguments, attributes, *_, fill = reduced
         attributes[0].pop("__msgspec_cache__", None)  # msgspec keeps an unpicklable object in each class it decodes
-        if "__annotate_func__" in vars(kind):
-            attributes[0].pop("__annotations_cache__", None)
-            attributes[0]["__annotations__"] = annotations_of(kind)
         is_home = script.program_id == PROGRAM_ID
         if is_home:
             SENT_CLASSES.add(kind)
@@ -236,7 +223,7 @@ def _import_module_of(kind: type) -> None:
             import_module(kind.__module__)
 
 
-class ResultPickler(cloudpickle.Pickler):  # type: ignore[misc]
+class ResultPickler(DeferringPickler):
     """The pickler for what returns to the program. What came from there goes back as a reference."""
 
     def reducer_override(self, obj: Any) -> Any:

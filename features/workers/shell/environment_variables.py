@@ -15,6 +15,8 @@ from mesos_actor.features.workers.shell.namespace import own_script
 from mesos_actor.features.workers.shell.output import notify
 from mesos_actor.features.workers.shell.script import Top
 
+_LAZY_IMPORTS = "PYTHON_LAZY_IMPORTS"
+"""A worker does not start with this variable, but obeys it later: our audit hooks cannot import while they run."""
 _QUOTED_WORDS = re.compile(r"""["'](\w+)["'{%]""").findall
 
 
@@ -39,6 +41,8 @@ def describe_variables(source: str, top: Top | None, modules: Iterable[str], own
         for name, value in sorted(portable.items())
         if (name in words or name.startswith(prefixes)) and name not in own and not looks_like_credential(name, value)
     }
+    if sys.flags.lazy_imports > 0 and _LAZY_IMPORTS not in own:  # also after `-X lazy_imports=all`
+        values[_LAZY_IMPORTS] = "all"
     return SentVariables(values, frozenset(own), frozenset(map(_checksum, portable.keys() - values.keys())))
 
 
@@ -68,6 +72,8 @@ def take_variables(sent: SentVariables) -> Callable[[], None]:
     """Set the variables in a worker, and tell the user if the code looks for one that has stayed at home. Returns
     what to call after the top, which may have set other values, and whose output nobody sees."""
     os.environ.update(sent.values)
+    if sent.values.get(_LAZY_IMPORTS) == "all":
+        sys.set_lazy_imports("all")
     told: set[str] = set()
 
     class Watched(type(os.environ)):  # type: ignore[misc]

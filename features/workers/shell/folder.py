@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
-from types import FrameType, ModuleType
+from types import FrameType
 from typing import Any, NamedTuple
 
 from mesos_actor.features.workers.shell.modules import is_own_code
@@ -49,13 +49,13 @@ class Folder(NamedTuple):
     """The checksums of the names in the folders of the program's own modules."""
 
 
-def describe_folder(named: str, modules: Iterable[ModuleType]) -> Folder:
+def describe_folder(named: str, module_files: Iterable[Path]) -> Folder:
     """Describe the directory that the user has `named`, or else the program's own. Raises OSError."""
     if _guards and not named:  # an executor inside a call
         return _guards[0].folder
     file = getattr(sys.modules["__main__"], "__file__", None)
     script_folder = str(Path(file).absolute().parent) if file and is_own_code(vars(sys.modules["__main__"])) else ""
-    beside_modules = _checksums_in({Path(module.__file__ or "").parent for module in modules}, data_only=True)
+    beside_modules = _checksums_in({path.parent for path in module_files}, data_only=True)
     if named:
         return Folder(named, None, frozenset(), script_folder, beside_modules)
 

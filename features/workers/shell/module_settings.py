@@ -11,16 +11,18 @@ import pickle
 import re
 import sys
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
 from functools import cache, reduce
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import decode_source
+from itertools import accumulate
 from pathlib import Path
-from types import ModuleType
+from types import LazyImportType, ModuleType
 from typing import Any, NamedTuple
 
 from mesos_actor.features.job_client.shell_variables import holds_credential
+from mesos_actor.features.workers.shell.lazy_imports import catch_up, declaration_of
 from mesos_actor.features.workers.shell.modules import MAX_LOOKED_AT, is_own_module, parse
 from mesos_actor.features.workers.shell.namespace import ABSENT, Script, own_script, read_place
 from mesos_actor.features.workers.shell.parcels import short_pickle
@@ -47,9 +49,7 @@ def used_modules() -> list[ModuleType]:
     found: dict[str, ModuleType] = {}
     namespaces = [own_script().globals]
     for namespace in namespaces:
-        for value in list(namespace.values()):
-            owner = value if isinstance(value, type) or hasattr(type(value), "__get__") else type(value)
-            name = value.__name__ if type(value) is ModuleType else getattr(owner, "__module__", None)
+        for name in (name for value in list(namespace.values()) for name in _modules_behind(value)):
             module = sys.modules.get(name) if isinstance(name, str) and name != "__main__" else None
             if (
                 module is not None
@@ -62,10 +62,21 @@ def used_modules() -> list[ModuleType]:
     return list(found.values())
 
 
+def _modules_behind(value: Any) -> Iterable[object]:
+    if type(value) is LazyImportType:  # its module may have been imported in another way
+        return accumulate(declaration_of(value).imported.split("."), "{}.{}".format)
+    owner = value if isinstance(value, type) or hasattr(type(value), "__get__") else type(value)
+    return [value.__name__ if type(value) is ModuleType else getattr(owner, "__module__", None)]
+
+
 @cache
 def source_of(module: ModuleType) -> str:
     """Return a module's source as it was when it was first asked for; empty if there is none."""
-    file = Path(module.__file__ or "")
+    return read_source(Path(module.__file__ or ""))
+
+
+def read_source(file: Path) -> str:
+    """Return the text of a Python file; empty if there is none."""
     try:
         return decode_source(file.read_bytes()) if file.suffix == ".py" else ""
     except OSError, SyntaxError, ValueError:
@@ -125,7 +136,7 @@ def _data_of(module: ModuleType) -> Iterator[tuple[tuple[str, ...], Any]]:
         if type(value) is type and value.__module__ == module.__name__:
             attributes = ((key, inner) for key, inner in list(vars(value).items()) if not key.startswith("__"))
             yield from (((name, key), inner) for key, inner in attributes if not hasattr(type(inner), "__get__"))
-        elif not (name.startswith("__") or callable(value) or isinstance(value, ModuleType)):
+        elif not (name.startswith("__") or callable(value) or isinstance(value, ModuleType | LazyImportType)):
             yield (name,), value
 
 
@@ -193,7 +204,8 @@ class ModuleSettings:
         own = read_place(owner, setting.place[-1])
         if own is ABSENT or short_pickle(own, self._script, len(setting.pickled)) != setting.pickled:
             try:
-                _replace(owner, setting.place[-1], own, pickle.loads(setting.pickled))  # noqa: S301 - the program's
+                value = pickle.loads(setting.pickled)  # noqa: S301 - the program's
+                _replace(owner, setting.place[-1], catch_up(own, value), value)
             except NameError:  # it holds a definition of the script, which no call has brought yet
                 return False
         return True

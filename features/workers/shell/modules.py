@@ -9,14 +9,17 @@ import sys
 import threading
 import warnings
 import zipfile
-from collections.abc import Iterator, Mapping
-from functools import cache
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache, lru_cache
+from importlib.machinery import PathFinder
+from importlib.util import find_spec
 from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
 from mesos_actor.features.workers.environment import digest_of
 from mesos_actor.features.workers.own_code import INSTALLED, OURS, is_in_environment, is_users
+from mesos_actor.features.workers.shell.lazy_imports import declarations_among
 from mesos_actor.protocol.errors import InvalidInput
 lazy from mesos_actor.features.results.shell.listing import Listing
 
@@ -26,6 +29,8 @@ MAX_LOOKED_AT = 200
 """Maximum source files scanned for imports. For larger programs, the modules already imported are sent."""
 _REAL_STANDARD = f"{Path(os.__file__).resolve().parent}{os.sep}"
 """The standard library's folder without links."""
+MAX_DECLARED = 2_000
+"""Limit on the source files that are found behind lazy imports. No import at home makes up for those left out."""
 MAX_DATA_BYTES = 4 << 20
 """Limit on the data files of one package."""
 MAX_PACKAGE_ENTRIES = 20_000
@@ -35,9 +40,7 @@ MAX_UNUSED_BYTES = 1 << 20
 _FIRST_READ: dict[Path, _ReadFile] = {}
 """Each file that was sent, with its module's spec, which `importlib.reload` replaces. Shared by all executors."""
 _PARSING = threading.Lock()
-"""The lock around parsing. Python 3.11 may raise SystemError when two threads are in `ast.parse` (CPython's
-gh-106905).
-"""
+"""The lock around parsing, which changes the filters of warnings for the whole process."""
 
 
 class _ReadFile(NamedTuple):
@@ -48,28 +51,26 @@ class _ReadFile(NamedTuple):
 
 class OwnModules:
     """The program's modules that are not installed, with their packages' data files: those already imported, and
-    those that its source may import later. A file is read once, and again only if its module is reloaded."""
+    those that its source or its lazy imports may import later. A file is read once, and again only if its module is
+    reloaded."""
 
     def __init__(self) -> None:
-        self._main = sys.modules["__main__"]
-        script = getattr(self._main, "__file__", None)
-        by_path = script is not None and getattr(self._main, "__spec__", None) is None
-        self._root = (Path(str(script)).parent if by_path else Path.cwd()).resolve()
         self._lock = threading.Lock()
-        self._known_modules = 0
+        self._known_modules = (0, 0)
         self._specs: Mapping[Path, tuple[ModuleType, object]] = {}
         self._sources: dict[str, Path] = {}
-        self._foreseen = self._reachable(Path(script)) if script is not None else {}
+        self._foreseen = _sources_behind_script(sys.modules["__main__"])
         self._archive = (b"", "")
 
     def archive(self) -> tuple[bytes, str]:
         """Return a zip file of the modules and a name that identifies it; empty if there are no modules. Raises
         InvalidInput above the size limit, or OSError."""
         with self._lock:
-            count = len(sys.modules)
+            count = len(sys.modules), len(sys.lazy_modules)
             reloaded = any(module.__spec__ is not spec for module, spec in self._specs.values())
             if reloaded or count != self._known_modules:
-                imported = list(self._imported())
+                imported = list(_imported())
+                self._foreseen |= declared_sources()
                 sources = self._foreseen | {name: path for name, path, _ in imported}
                 specs = {path: (module, module.__spec__) for _, path, module in imported}
                 if reloaded or sources != self._sources or specs != self._specs:
@@ -79,27 +80,6 @@ class OwnModules:
                 self._sources = sources
                 self._specs = specs
             return self._archive
-
-    def _reachable(self, script: Path) -> dict[str, Path]:
-        found: dict[str, Path] = {}
-        roots = [self._root, *(Path(entry).resolve() for entry in sys.path)]
-        roots += [path.parents[entry.count("/")] for entry, path, _ in self._imported() if path.match(entry)]
-        for root in dict.fromkeys(root for root in roots if _is_own(f"{root}{os.sep}")):
-            for path in _imports_of(script, root):
-                found.setdefault(path.relative_to(root).as_posix(), path)
-        return found
-
-    def _imported(self) -> Iterator[tuple[str, Path, ModuleType]]:
-        """Yield each module with its name in the archive and its file."""
-        for name, module in list(sys.modules.items()):
-            file = getattr(module, "__file__", None)
-            if module is not self._main and isinstance(file, str) and _is_own(file, name):
-                path = Path(file).absolute()
-                entry = name.replace(".", "/") + ("/__init__.py" if path.stem == "__init__" else ".py")
-                # An editable install can give a directory any name. What fits neither way is an alias, or not source.
-                is_mapped = path.suffix == ".py" and getattr(module.__spec__, "name", None) == name
-                if is_mapped or path.as_posix().endswith(f"/{entry}"):
-                    yield entry, path, module
 
     def _packed(self, sources: dict[str, Path], specs: Mapping[Path, tuple[object, object]]) -> tuple[bytes, str]:
         files = {
@@ -133,22 +113,96 @@ def parse(source: bytes | str) -> ast.Module:
         return ast.parse(source)
 
 
-def _imports_of(script: Path, root: Path) -> set[Path]:
-    """Return the files under `root` that the script imports, directly or indirectly. (The standard library's
-    `modulefinder` fails where a directory has no `__init__.py`.)"""
-    found: dict[Path, None] = {script: None}
-    for path in (waiting := list(found)):
-        try:
-            tree = parse(path.read_bytes())
-        except OSError, SyntaxError, ValueError:
-            continue  # not Python source, for example a frozen program
-        package = path.parent.relative_to(root).parts if path.is_relative_to(root) else ()
-        for name in _imported_names(tree, package):
-            for file in _files_of(name, root):
-                if file not in found and _is_own(str(file)) and len(found) < MAX_LOOKED_AT:
-                    found[file] = None
-                    waiting.append(file)
-    return set(found) - {script}
+def _imported() -> Iterator[tuple[str, Path, ModuleType]]:
+    """Yield each of the program's imported modules with its name in the archive and its file."""
+    main = sys.modules["__main__"]
+    for name, module in list(sys.modules.items()):
+        file = getattr(module, "__file__", None)
+        if module is not main and isinstance(file, str) and _is_own(file, name):
+            path = Path(file).absolute()
+            entry = name.replace(".", "/") + ("/__init__.py" if path.stem == "__init__" else ".py")
+            # An editable install can give a directory any name. What fits neither way is an alias, or not source.
+            is_mapped = path.suffix == ".py" and getattr(module.__spec__, "name", None) == name
+            if is_mapped or path.as_posix().endswith(f"/{entry}"):
+                yield entry, path, module
+
+
+def _sources_behind_script(main: ModuleType) -> dict[str, Path]:
+    """Return the program's own files that its script imports anywhere, by their names in the archive."""
+    if getattr(main, "__file__", None) is None:
+        return {}
+    script = Path(str(main.__file__))
+    is_by_path = getattr(main, "__spec__", None) is None
+    roots = _own_roots(script.parent if is_by_path else Path.cwd())
+
+    package = tuple(filter(None, (getattr(main, "__package__", None) or "").split(".")))
+    found = _reachable(_imports_in(script, package), lambda top: [root / top for root in roots], MAX_LOOKED_AT)
+    return {entry: path for entry, path in found.items() if path != script}
+
+
+def declared_sources() -> dict[str, Path]:
+    """Return the program's own files that its unresolved lazy imports may load, by their names in the archive."""
+    modules = [sys.modules["__main__"], *(module for _, _, module in _imported())]
+    values = [value for module in modules for value in list(vars(module).values())]
+    names = {declaration.imported for declaration in declarations_among(values)}
+
+    # The global of `lazy import a.b` does not show all submodules; see `submodules_for`.
+    packages = names | {value.__name__ for value in values if type(value) is ModuleType}
+    prefixes = tuple({f"{name.partition('.')[0]}." for name in packages})
+    names.update(name for name in list(sys.lazy_modules) if name.startswith(prefixes))
+    if not names:
+        return {}
+
+    roots = _own_roots()
+    places = cache(lambda top: [*_hooked_places(top), *(root / top for root in roots)])
+    return _reachable((tuple(name.split(".")) for name in sorted(names)), places, MAX_DECLARED)
+
+
+def _own_roots(*first: Path) -> list[Path]:
+    """Return the folders that may hold the program's top-level modules."""
+    roots = [Path(entry).resolve() for entry in (*first, *sys.path)]
+    roots += [path.parents[entry.count("/")] for entry, path, _ in _imported() if path.match(entry)]
+    return [root for root in dict.fromkeys(roots) if _is_own(f"{root}{os.sep}")]
+
+
+def _hooked_places(top: str) -> list[Path]:
+    """Return where an import hook, such as that of an editable install, finds a module that is not on `sys.path`."""
+    if PathFinder.find_spec(top) is not None:
+        return []
+    spec = getattr(sys.modules[top], "__spec__", None) if top in sys.modules else find_spec(top)
+    if spec is None or not spec.has_location:
+        return []
+    file = Path(str(spec.origin))
+    return [file.parent if file.stem == "__init__" else file.with_suffix("")]
+
+
+def _reachable(names: Iterable[tuple[str, ...]], places: Callable[[str], list[Path]], limit: int) -> dict[str, Path]:
+    """Return the program's own files that these imports load, directly or indirectly. `places` says where a top-level
+    module may lie. (The standard library's `modulefinder` fails where a directory has no `__init__.py`.)"""
+    found: dict[str, Path] = {}
+    waiting = list(names)
+    seen = set()
+    for name in waiting:  # the list grows
+        if name in seen or name[0] == OURS:
+            continue
+        seen.add(name)
+        for entry, file in (item for place in places(name[0]) for item in _files_of(name, place)):
+            if entry not in found and len(found) < limit and _is_own(str(file)):
+                found[entry] = file
+                waiting += _imports_in(file, tuple(entry.split("/")[:-1]))
+    return found
+
+
+def _imports_in(file: Path, package: tuple[str, ...]) -> tuple[tuple[str, ...], ...]:
+    try:
+        return _imports_in_source(file.read_bytes(), package)
+    except OSError, SyntaxError, ValueError:
+        return ()  # not Python source, for example a frozen program
+
+
+@lru_cache(MAX_DECLARED)
+def _imports_in_source(source: bytes, package: tuple[str, ...]) -> tuple[tuple[str, ...], ...]:
+    return tuple(_imported_names(parse(source), package))
 
 
 def _imported_names(tree: ast.Module, package: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
@@ -170,13 +224,14 @@ def _called_name(call: ast.Call) -> str:
     return str(getattr(call.func, "attr", None) or getattr(call.func, "id", ""))
 
 
-def _files_of(name: tuple[str, ...], root: Path) -> Iterator[Path]:
-    """Yield the files of a module and its parent packages. The last part of `name` may be a module attribute."""
-    if name[:1] == (OURS,):
-        return
+def _files_of(name: tuple[str, ...], top: Path) -> Iterator[tuple[str, Path]]:
+    """Yield the files of a module and its parent packages, each with its name in the archive. `top` is the place of the
+    outermost one, and the last part of `name` may be a module attribute."""
     for length in range(1, len(name) + 1):
-        place = root.joinpath(*name[:length])
-        yield from (path for path in (place / "__init__.py", place.with_suffix(".py")) if path.is_file())
+        stem = "/".join(name[:length])
+        place = top.joinpath(*name[1:length])
+        files = {f"{stem}/__init__.py": place / "__init__.py", f"{stem}.py": place.with_suffix(".py")}
+        yield from ((entry, path) for entry, path in files.items() if path.is_file())
 
 
 def _is_own(file: str, module: str = "") -> bool:

@@ -12,11 +12,12 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import reduce
 from inspect import unwrap
-from types import FunctionType
+from types import FunctionType, LazyImportType
 from typing import Any, NamedTuple
 
 import msgspec
 
+from mesos_actor.features.workers.shell.lazy_imports import catch_up
 from mesos_actor.features.workers.shell.unpickling import resolve_handle
 from mesos_actor.features.workers.values import Manifest
 
@@ -186,6 +187,9 @@ class Namespace:
         sent = msgspec.msgpack.decode(variable.manifest, type=Manifest)
         if sent.parts or self._short_pickle is None or any(value is ABSENT for value in own):
             return False
+        if LazyImportType in map(type, own):
+            found = resolve_handle(variable.manifest)
+            own = list(map(catch_up, own, found if variable.others else (found,)))
         return (
             self._short_pickle(tuple(own) if variable.others else own[0], self.script, len(sent.inline)) == sent.inline
         )

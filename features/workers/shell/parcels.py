@@ -93,7 +93,7 @@ class CallPickler(CodePickler):
 class Pickling(NamedTuple):
     """How a value is pickled; `CallPickler` explains the fields."""
 
-    script: Script | None
+    script: Script
     inputs: dict[Future[Any], int] | None = None
     defining: Collection[str] = ()
     is_variable: bool = False

@@ -23,9 +23,11 @@ from mesos_actor.features.workers.shell.module_settings import (
     ModuleSettings,
     Setting,
     read_module_settings,
+    read_source,
     source_of,
     used_modules,
 )
+from mesos_actor.features.workers.shell.modules import declared_sources
 from mesos_actor.features.workers.shell.namespace import PROGRAM_ID, Namespace, Script, adopt, own_script
 from mesos_actor.features.workers.shell.parcels import short_pickle
 from mesos_actor.features.workers.shell.process_settings import apply_settings, read_settings
@@ -67,14 +69,17 @@ def describe_program(
     """
     main = own_script().globals
     modules = used_modules()
+    declared = declared_sources().values()
+    files = [*(Path(module.__file__ or "") for module in modules), *declared]
+    sources = [*map(source_of, modules), *map(read_source, declared)]
     found = script.running_top() if runs_top else None
     return Program(
         PROGRAM_ID,
         {name: main[name] for name in ("__file__", "__package__") if isinstance(main.get(name), str)},
         list(map(str, sys.argv)),
-        describe_folder(cwd, modules),
+        describe_folder(cwd, files),
         {} if requirements is None else describe_versions(requirements),
-        describe_variables(script.running_source(), found, map(source_of, modules), own_variables),
+        describe_variables(script.running_source(), found, sources, own_variables),
         found and top.plan(found, stand_in_bytes),
         read_settings() if has_settings else read_settings(["zone"]),
         read_module_settings(modules) if has_settings else [],

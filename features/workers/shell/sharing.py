@@ -8,19 +8,16 @@ import os
 import sys
 from collections import deque
 from collections.abc import Sequence
-from enum import Enum
 from functools import lru_cache
-from logging import Logger
-from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple
 
+from mesos_actor.features.workers.shell.lazy_imports import is_copied
 from mesos_actor.features.workers.shell.modules import is_own_module
 from mesos_actor.features.workers.shell.namespace import Place
 from mesos_actor.features.workers.values import SCALARS, Manifest, Parcel
 
 MAX_SEARCHED = 1_000_000
 """Limit on the objects inside one variable among which shared ones are sought."""
-_BY_NAME = (type, ModuleType, FunctionType, BuiltinFunctionType, CodeType, Logger, Enum)
 _CHANGEABLE = (list, dict, set, bytearray, deque)
 _OF_LIBRARIES = frozenset({"object", "ndarray", "Tensor", "Parameter", "Random", "Generator", "RandomState"})
 """The other classes whose identity matters. Libraries share much that never changes, such as the dtype of arrays."""
@@ -78,8 +75,8 @@ class Sharing:
     def group(self, data: Sequence[Datum]) -> list[list[Datum]]:
         """Split the variables into groups, each in a fixed order."""
         groups: list[tuple[list[Datum], frozenset[int]]] = []
-        alone = [[datum] for datum in data if not _may_share(datum.value)]
-        candidates = [datum for datum in data if _may_share(datum.value)]
+        alone = [[datum] for datum in data if not is_copied(datum.value)]
+        candidates = [datum for datum in data if is_copied(datum.value)]
         for datum in candidates:
             members = [datum]
             objects = self._objects_of(datum) if len(candidates) > 1 else frozenset()
@@ -96,10 +93,6 @@ class Sharing:
         return found
 
 
-def _may_share(value: Any) -> bool:
-    return type(value) not in SCALARS and not isinstance(value, _BY_NAME)
-
-
 @lru_cache(1_024)
 def _is_own(module: str) -> bool:
     return module == "__main__" or is_own_module(sys.modules.get(module))
@@ -112,7 +105,7 @@ def _objects_in(value: Any) -> frozenset[int]:
     level = [value]
     while level and len(seen) < MAX_SEARCHED:
         inner = [part for part in gc.get_referents(*level) if type(part) not in SCALARS]
-        level = list({id(part): part for part in inner if id(part) not in seen and _may_share(part)}.values())
+        level = list({id(part): part for part in inner if id(part) not in seen and is_copied(part)}.values())
         seen.update(map(id, level))
         found.update(id(part) for part in level if _has_identity(part))
     return frozenset(found)

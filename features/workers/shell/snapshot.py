@@ -3,25 +3,35 @@
 import sys
 from functools import partial
 from operator import attrgetter, is_
-from types import BuiltinFunctionType, CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
+from types import (
+    BuiltinFunctionType,
+    CellType,
+    CodeType,
+    FunctionType,
+    GenericAlias,
+    LazyImportType,
+    ModuleType,
+    UnionType,
+)
 from typing import Any
 
 import cloudpickle
 
 from mesos_actor.features.workers.shell.code_pickler import export_of, global_names
+from mesos_actor.features.workers.shell.lazy_imports import late_annotations
 from mesos_actor.features.workers.shell.namespace import own_script
 from mesos_actor.features.workers.values import SCALARS
 
 MAX_OBJECTS = 200
 """Limit on the objects that a snapshot examines. A value that refers to more is pickled for every call."""
 _ABSENT = object()
-_UNREADABLE = (ValueError, NameError, RuntimeError)
-"""The errors that mean that a function's state cannot be read. Raised by an empty cell, a deferred annotation with an
-undefined name, and a change by another thread.
+_UNREADABLE = (ValueError, RuntimeError)
+"""The errors that mean that a function's state cannot be read. Raised by an empty cell, and a change by another
+thread.
 """
 _ATTRIBUTES = attrgetter(
     *("__code__", "__name__", "__qualname__", "__module__", "__doc__"),
-    *("__defaults__", "__kwdefaults__", "__annotations__", "__dict__"),
+    *("__defaults__", "__kwdefaults__", "__dict__"),
 )
 
 
@@ -37,6 +47,7 @@ class Snapshot:
         self._script = own_script()
         self._by_value: set[str] = cloudpickle.list_registry_pickle_by_value()
         self._functions: list[FunctionType] = []
+        self._annotated: list[FunctionType] = []
         self._variables: list[tuple[dict[str, Any], str]] = []
         self._cells: list[CellType] = []
         self._collections: list[Any] = []
@@ -66,6 +77,8 @@ class Snapshot:
         content: list[Any] = []
         for function in self._functions:
             content += _ATTRIBUTES(function)
+        for function in self._annotated:
+            content.append(function.__annotations__)
         for namespace, name in self._variables:
             content.append(namespace.get(name, _ABSENT))
         for cell in self._cells:
@@ -86,7 +99,7 @@ class Snapshot:
     def _parts(self, value: Any) -> list[Any] | None:
         """Add the places of `value` itself. Returns the objects that it refers to, or None if they are unknown."""
         kind = type(value)
-        if kind in SCALARS or kind in (CodeType, object, range):
+        if kind in SCALARS or kind in (CodeType, LazyImportType, object, range):
             return []
         if name := self._script.name_of(value):
             self._variables.append((self._script.globals, name.partition(".")[0]))
@@ -124,4 +137,8 @@ class Snapshot:
         self._functions.append(function)
         self._variables += [(function.__globals__, name) for name in names]
         self._cells += cells
-        return [*_ATTRIBUTES(function), *map(function.__globals__.get, names), *(cell.cell_contents for cell in cells)]
+        parts = [*_ATTRIBUTES(function), *map(function.__globals__.get, names), *(cell.cell_contents for cell in cells)]
+        if evaluator := late_annotations(function):
+            return [*parts, evaluator]
+        self._annotated.append(function)
+        return [*parts, function.__annotations__]

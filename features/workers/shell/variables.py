@@ -86,7 +86,6 @@ class Variables:
     """
 
     def __init__(self, names: Iterable[str], how: Pickling) -> None:
-        assert how.script is not None
         self._script = how.script
         self._how = how._replace(is_variable=True)
         self._definitions: list[Variable] = []

@@ -7,6 +7,7 @@ import sys
 import types
 import zipfile
 from importlib.machinery import ModuleSpec
+from importlib.util import spec_from_file_location
 from pathlib import Path
 
 import pytest
@@ -145,6 +146,21 @@ def test_renamed_and_namespace_packages_travel_whole(
     monkeypatch.setitem(sys.modules, "units_alias", imported)
 
     assert {one for one in names(OwnModules()) if "units" in one} == {f"units/{one}" for one in own}
+
+
+def test_a_lazily_imported_editable_package_travels_unimported(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (folder := program / "elsewhere/lib").mkdir(parents=True)
+    (folder / "__init__.py").write_text("from .length import INCH")
+    (folder / "length.py").write_text("raise SystemExit")
+    spec = spec_from_file_location("units", folder / "__init__.py")
+    finder = types.SimpleNamespace(find_spec=lambda name, *_: spec if name == "units" else None)
+    monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, finder])
+    own = OwnModules()
+    before = set(names(own))
+
+    exec("lazy import units", vars(sys.modules["__main__"]))  # noqa: S102
+
+    assert set(names(own)) - before == {"units/__init__.py", "units/length.py"}
 
 
 def test_what_was_installed_beside_the_programs_modules_stays(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:

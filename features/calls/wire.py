@@ -30,8 +30,6 @@ RETIRE = b"Q"
 """The message that makes an idle worker exit."""
 PRINTED = b"O"
 """The message of a worker with new output; its origin, stdout and stderr follow."""
-NO_CWD = b"~"
-"""The message of a worker that cannot enter the working directory of a program of 0.7; a text for the user follows."""
 RELEASED = b"L"
 """The result of a lane task whose process lives on."""
 
@@ -61,14 +59,12 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     lane_ports: tuple[int, int, int] = (0, 1, 1)
     """Start, stop and step of the range of ports to listen on. Port 0 is any free port."""
     show_output: bool = True
-    cwd: bytes = b""
-    """The working directory of a program of 0.7, in which calls run if they can enter it."""
     relay_pass: str = ""
     """For the masters' relay, through which a worker reads from the workers that it cannot reach."""
     pads_results: bool = False
     """Whether the submitter reads the padding that lets it map a result's buffers."""
     program: Manifest | None = None
-    """The encoded `Program`, whose state each process takes over. A program of 0.7 sends `cwd` instead."""
+    """The encoded `Program`, whose state each process takes over."""
 
 
 class Setup(msgspec.Struct, frozen=True):

@@ -318,7 +318,7 @@ class ClusterExecutor(Executor):
         chunksize: int = 1,
         buffersize: int | None = None,
     ) -> Iterator[R]:
-        """Call `fn` for each item, and yield the results in order, like `Executor.map` in Python 3.14.
+        """Call `fn` for each item, and yield the results in order, like `Executor.map`.
 
         Example:
             total = sum(executor.map(len, texts, chunksize=100))
@@ -364,7 +364,7 @@ class ClusterExecutor(Executor):
 
     def terminate_workers(self) -> None:
         """Cancel queued calls, send SIGTERM to running calls, and reject new ones. Does not block. A call that survives
-        SIGTERM is killed after a few seconds. (ProcessPoolExecutor has it since Python 3.14.)"""
+        SIGTERM is killed after a few seconds."""
         self._calls.close(cancel=True, grace_s=TERMINATION_GRACE_S)
 
     def kill_workers(self) -> None:

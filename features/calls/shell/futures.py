@@ -250,12 +250,9 @@ class CallFuture[R](Future[R]):
         return True
 
     def result(self, timeout: float | None = None) -> R:
-        """Wait for up to `timeout` seconds. Unlike in older Pythons, also raises an exception that counts as false."""
+        """Wait for up to `timeout` seconds. Raises the call's exception, or WorkerLost if its process has ended."""
         try:
-            value = super().result(timeout)
-            if self._exception is not None:
-                raise self._exception
-            return value
+            return super().result(timeout)
         finally:
             del self  # the exception's traceback must not refer to its future
 

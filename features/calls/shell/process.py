@@ -6,6 +6,7 @@ signals, `os.fork`, `multiprocessing` and asyncio work in them as they do in the
 """
 
 import contextlib
+import io
 import multiprocessing.reduction
 import os
 import pickle
@@ -13,14 +14,13 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cache, partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 from types import FunctionType
-from typing import Any, BinaryIO, NoReturn
+from typing import Any, BinaryIO
 
-import cloudpickle
 import msgspec
 
 from mesos_actor.features.calls import wire
@@ -30,6 +30,7 @@ from mesos_actor.features.calls.shell.framing import framed, read_framed
 from mesos_actor.features.calls.shell.results import InitializerFailed, raised, returned, short_result
 from mesos_actor.features.calls.wire import CallData, Setup, WorkerSettings, channel_name, result_name
 from mesos_actor.features.workers.shell.bootstrap import add_user_folders
+from mesos_actor.features.workers.shell.deferred import DeferringPickler
 from mesos_actor.features.workers.shell.handles import UNFINISHED
 from mesos_actor.features.workers.shell.namespace import adopted, explain, find_or_load
 from mesos_actor.features.workers.shell.output import print_by_line
@@ -37,7 +38,6 @@ from mesos_actor.features.workers.shell.program import Entered, enter
 from mesos_actor.features.workers.shell.unpickling import map_part, unpickle
 from mesos_actor.features.workers.values import Manifest
 lazy from mesos_actor.features.calls.shell.keeping import keep
-lazy from mesos_actor.features.calls.shell.previous_initializer import Initialized
 
 _CALLS = msgspec.msgpack.Decoder(CallData)
 _BATCHES = msgspec.msgpack.Decoder(list[Payload])
@@ -54,8 +54,12 @@ def _outcome(call: CallData, arguments: bytes, path: str, settings: WorkerSettin
     program = None
     try:
         read = _reader(path.rpartition(f"/{wire.RESULTS}/")[0])
-        program, load = _prepare_once(read, settings.program, settings.initializer)
-        function, args, kwargs = unpickle(call.manifest or Manifest(call.pickled), read, load)
+        if settings.program is not None:
+            program, failure = _prepare_once(read, settings.program, settings.initializer)
+            if failure is not None:
+                explain(failure)
+                raise InitializerFailed(f"the initializer failed: {failure!r}") from failure
+        function, args, kwargs = unpickle(call.manifest or Manifest(call.pickled), read)
         if arguments:
             args, kwargs = pickle.loads(arguments)  # noqa: S301 - the submitter's, like the function
         if program is not None:
@@ -81,17 +85,12 @@ def _reader(sandbox: str) -> partial[memoryview]:
 
 @cache
 def _prepare_once(
-    read: partial[memoryview], described: Manifest | None, initializer: Manifest | None
-) -> tuple[Entered | None, Callable[..., Any]]:
-    """Take over the program's state, and run its initializer. Returns that state, and a loader of calls."""
-    if described is None:
-        if initializer is None:
-            return None, pickle.load
-        return None, Initialized(initializer, read).load
-
+    read: partial[memoryview], described: Manifest, initializer: Manifest | None
+) -> tuple[Entered, BaseException | None]:
+    """Take over the program's state, and run its initializer. Returns that state, and the initializer's error."""
     program = enter(unpickle(described, read), read.args[0].parent)
     if initializer is None:
-        return program, pickle.load
+        return program, None
 
     try:
         function, args, _ = unpickle(initializer, read)
@@ -99,13 +98,8 @@ def _prepare_once(
         program.namespace.initialize(partial(function, *args))
         program.check()
     except BaseException as error:  # noqa: BLE001 - each call reports it
-        return program, partial(_refuse, program.cause_of(error))
-    return program, pickle.load
-
-
-def _refuse(failure: BaseException, *_args: Any, **_kwargs: Any) -> NoReturn:
-    explain(failure)
-    raise InitializerFailed(f"the initializer failed: {failure!r}") from failure
+        return program, program.cause_of(error)
+    return program, None
 
 
 def serve(connection: Connection) -> None:
@@ -113,8 +107,6 @@ def serve(connection: Connection) -> None:
     setup = msgspec.msgpack.decode(connection.recv_bytes(), type=Setup)
     sandbox = Path(setup.sandbox)
     add_user_folders(sandbox)
-    with contextlib.suppress(OSError):  # the worker tells the submitter
-        os.chdir(setup.settings.cwd)
     begun = os.open(sandbox / BEGUN, os.O_WRONLY)
     os.register_at_fork(after_in_child=connection.close)
     local = _LocalServer(f"{setup.sandbox}/{wire.RESULTS}/", setup.settings)
@@ -273,12 +265,14 @@ def _by_value(_pickler: Any, obj: Any) -> Any:
         return NotImplemented
     namespace = adopted()
     name = obj.__qualname__ if namespace is None else namespace.script.name_of(obj)
+    file = io.BytesIO()
     try:
-        return find_or_load, (name, cloudpickle.dumps(obj))
+        DeferringPickler(file).dump(obj)
     except pickle.PicklingError, TypeError:
         if not name:
             raise
         return NotImplemented  # a forked child has it
+    return find_or_load, (name, file.getvalue())
 
 
 multiprocessing.reduction.ForkingPickler.reducer_override = _by_value  # type: ignore[method-assign]

@@ -270,7 +270,7 @@ def prepare(sandbox: Path, slots: int = 1) -> None:
 
 
 def _send_descriptor(connection: Connection, descriptor: int) -> None:
-    """Pass a descriptor to the process. multiprocessing's `send_handle` has its own protocol, which differs in 3.14."""
+    """Pass a descriptor to the process. multiprocessing's `send_handle` has a protocol of its own."""
     with socket.fromfd(connection.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as channel:
         socket.send_fds(channel, [b"\0"], [descriptor])
 
@@ -425,9 +425,6 @@ class CallableExecutor(Executor):
         prepare(self.sandbox, self.settings.slots)
         self._routes.masters = [Address(f"tcp://{master}/master") for master in _masters(self.settings)]
         self._routes.word = self.settings.relay_pass
-        if self.settings.cwd and not os.access(self.settings.cwd, os.X_OK):
-            text = f"{self.agent_host} cannot enter {os.fsdecode(self.settings.cwd)!r}, so calls there run in a sandbox"
-            self.message(wire.NO_CWD + f"{text}; return their results instead of writing files".encode())
         if self.settings.lane_key and not self.refusal:
             self._listen()
             self.on_message(wire.ADDRESS)

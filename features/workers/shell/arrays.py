@@ -86,7 +86,7 @@ def _make_typed_storage(of_bytes: Any, dtype: Any) -> Any:
     return import_module("torch").TypedStorage(wrap_storage=untyped, dtype=dtype, _internal=True)
 
 
-# Stored pickles, and programs of the previous release, know these by that module.
+# Stored pickles know these by that module.
 _make_storage.__module__ = _make_typed_storage.__module__ = "mesos_actor.features.calls.shell.arrays"
 
 

@@ -70,7 +70,7 @@ def send_in_thread(cluster: Connection, framework: Framework, name: str, archive
 
     try:
         threading.Thread(target=send, name="mesos-actor-modules", daemon=True).start()
-    except RuntimeError:  # Python 3.12 starts no thread once the script has ended, but its calls must still run
+    except RuntimeError:  # no thread can be started, but the calls must still run
         send()
 
 

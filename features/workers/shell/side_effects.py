@@ -92,20 +92,11 @@ class Guard:
     @contextlib.contextmanager
     def watching(self) -> Iterator[None]:
         """Raise Stopped in this thread wherever the block would act."""
-        start = threading.Thread.start
-
-        def announce_and_start(thread: threading.Thread) -> None:
-            sys.audit("_thread.start_new_thread")  # which Python 3.11 does not
-            start(thread)
-
-        threading.Thread.start = announce_and_start  # type: ignore[method-assign, assignment]
         self._thread = threading.get_ident()
         try:
             yield
         finally:
             self._thread = None
-            if threading.Thread.start is announce_and_start:
-                threading.Thread.start = start  # type: ignore[method-assign]
 
     def _on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
         if self._thread is None or event not in _ACTS or self._thread != threading.get_ident():

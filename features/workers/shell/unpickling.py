@@ -7,14 +7,11 @@ import io
 import mmap
 import os
 import pickle
-import weakref
 from collections.abc import Callable, Iterable, Sequence
 from contextvars import ContextVar
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any
-lazy import ctypes
-lazy from ctypes import CDLL, c_int, c_long, c_size_t, c_void_p
 
 import msgspec
 
@@ -28,15 +25,15 @@ _UNPICKLE: ContextVar[Callable[[Manifest], Any]] = ContextVar("unpickle")
 _INPUTS: ContextVar[Sequence[Any]] = ContextVar("inputs")
 
 
-def unpickle(manifest: Manifest, read: Callable[[Part], memoryview], load: Callable[..., Any] = pickle.load) -> Any:
+def unpickle(manifest: Manifest, read: Callable[[Part], memoryview]) -> Any:
     """Return the value, with the values of its handles in their places. Raises whatever the pickle raises."""
-    if load is pickle.load and not (manifest.stream or manifest.buffers or manifest.of_handles):
+    if not (manifest.stream or manifest.buffers or manifest.of_handles):
         return pickle.loads(manifest.inline)  # noqa: S301 - from the program whose code this process runs
 
     pieces = map(read, manifest.stream) if manifest.stream else [memoryview(manifest.inline)]
-    token = _UNPICKLE.set(partial(unpickle, read=read, load=load))
+    token = _UNPICKLE.set(partial(unpickle, read=read))
     try:
-        return load(io.BufferedReader(Pieces(pieces)), buffers=map(read, manifest.buffers))
+        return pickle.load(io.BufferedReader(Pieces(pieces)), buffers=map(read, manifest.buffers))  # noqa: S301 - as above
     finally:
         _UNPICKLE.reset(token)
 
@@ -79,16 +76,10 @@ def map_part(directory: Path, part: Part) -> memoryview:
 
 def map_file(file: int, size_bytes: int) -> memoryview:
     """Map a file of this size. Only the pages that are changed become this process's own. Raises OSError."""
-    # Before Python 3.13, each `mmap.mmap` keeps a descriptor open, and a model may have thousands of buffers.
     if os.fstat(file).st_size != size_bytes:
         raise OSError(f"a value's file does not have the {size_bytes} bytes that were sent")
-    address = _libc().mmap(None, size_bytes, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_PRIVATE, file, 0)
-    if address == ctypes.c_void_p(-1).value:
-        raise OSError(f"{size_bytes} bytes cannot be mapped: {os.strerror(ctypes.get_errno())}")
-
-    memory = (ctypes.c_ubyte * size_bytes).from_address(address)
-    weakref.finalize(memory, _libc().munmap, address, size_bytes).atexit = False
-    return memoryview(memory).cast("B")
+    # Without a descriptor of its own, because a model may have thousands of buffers.
+    return memoryview(mmap.mmap(file, size_bytes, access=mmap.ACCESS_COPY, trackfd=False))
 
 
 def has_ample_space(directory: str | Path, size_bytes: int) -> bool:
@@ -96,15 +87,6 @@ def has_ample_space(directory: str | Path, size_bytes: int) -> bool:
     found = os.statvfs(directory)
     left_bytes = found.f_bavail * found.f_frsize - size_bytes
     return left_bytes >= max(SPARED_BYTES, found.f_blocks * found.f_frsize // 10)
-
-
-@cache
-def _libc() -> Any:
-    libc = CDLL(None, use_errno=True)
-    libc.mmap.argtypes = (c_void_p, c_size_t, c_int, c_int, c_int, c_long)
-    libc.mmap.restype = c_void_p
-    libc.munmap.argtypes = (c_void_p, c_size_t)
-    return libc
 
 
 class Pieces(io.RawIOBase):

@@ -22,7 +22,7 @@ from mesos_actor.actors.executor import ExecutorActor
 from mesos_actor.features.calls.content import CallContent
 from mesos_actor.features.calls.lane import Request
 from mesos_actor.features.calls.shell.framing import framed
-from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer
+from mesos_actor.features.calls.shell.pickling import FunctionCache, pickled_initializer, pickled_program
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
 from mesos_actor.features.calls.shell.worker import (
@@ -47,6 +47,7 @@ from mesos_actor.features.workers import inbox
 from mesos_actor.features.workers.inbox import Inbox
 from mesos_actor.features.workers.shell import outbox, store
 from mesos_actor.features.workers.shell.eviction import sweep_values
+from mesos_actor.features.workers.shell.program import describe_program
 from mesos_actor.features.workers.shell.store import MemoryStore
 from mesos_actor.features.workers.shell.variables import put
 from mesos_actor.features.workers.values import (
@@ -217,10 +218,10 @@ class Host:
         self.directory = directory
         self.workers: list[Worker] = []
 
-    def start(self, **settings: Any) -> Worker:
+    def start(self, process: Any = None, **settings: Any) -> Worker:
         sandbox = self.directory / str(len(self.workers))
         sandbox.mkdir()
-        self.workers.append(Worker(sandbox, WorkerSettings(PYTHON, 2, **settings)))
+        self.workers.append(Worker(sandbox, WorkerSettings(PYTHON, 2, **settings), process))
         return self.workers[-1]
 
     def stored_mib(self) -> int:
@@ -426,8 +427,9 @@ def test_an_initializer_takes_large_values_and_handles(host: Host) -> None:
         lambda *given: list(map(Path.write_bytes, files, given, strict=True)), (data, put(data[1:]))
     )
     assert parcel is not None
+    program = pickled_program(describe_program("", set(), None, runs_top=False, has_settings=False))
 
-    fetched_mib(host.start(initializer=parcel.manifest))
+    fetched_mib(host.start(CallProcess, program=program.manifest, initializer=parcel.manifest))
 
     assert [file.read_bytes() for file in files] == [data, data[1:]]
 

@@ -22,15 +22,13 @@ _CATEGORIES = ("LC_COLLATE", "LC_MONETARY", "LC_NUMERIC", "LC_TIME")
 
 def interpreter_variables() -> dict[str, str]:
     """Return the variables that make a new interpreter start like this one."""
-    flags = {
-        "PYTHONOPTIMIZE": sys.flags.optimize,
-        "PYTHONUTF8": sys.flags.utf8_mode,
-        "PYTHONDEVMODE": int(sys.flags.dev_mode),
-    }
+    flags = {"PYTHONOPTIMIZE": sys.flags.optimize, "PYTHONDEVMODE": int(sys.flags.dev_mode)}
     variables = {"LANG": "", "LC_ALL": "", "TZ": time_zone()}  # or else the host's would hold
     for name, value in os.environ.items():
         if name in ("PYTHONHASHSEED", "LANG", "LANGUAGE") or name.startswith("LC_"):
             variables[name] = value
+
+    variables["PYTHONUTF8"] = str(sys.flags.utf8_mode)  # also a 0, because this mode is on by default
     return variables | {name: str(value) for name, value in flags.items() if value}
 
 

@@ -51,6 +51,12 @@ def test_the_readme_has_the_number_of_twins():
     assert f"compares {len(SITUATIONS)} commands and {len(SCRIPTS)} scripts" in (ROOT / "README.md").read_text()
 
 
+def test_the_utf8_mode_can_be_switched_off(shared, tmp_path):
+    script = Script("import sys\ndef work(n): return sys.flags.utf8_mode", env={"PYTHONUTF8": "0"})
+
+    assert printed(shared, tmp_path, script) == "[0, 0, 0]\n"
+
+
 def test_each_process_has_its_own_unseeded_generator(shared, tmp_path):
     top = "import numpy as np\nRNG = np.random.default_rng()\ndef work(_): return RNG.random()"
     main = "with Pool(1, max_tasks_per_child=1) as pool: print(len(set(pool.map(work, range(3)))))"

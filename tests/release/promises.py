@@ -53,8 +53,9 @@ from mesos_actor.features.slurm import listing
 from mesos_actor.features.slurm.request import Request as SlurmRequest
 from mesos_actor.features.slurm.shell.main import INTERNAL
 from mesos_actor.features.slurm.step_log import StepRecord
-from mesos_actor.features.user_actors import frames
+from mesos_actor.features.user_actors import frames, stored_code
 from mesos_actor.features.user_actors.directory import Entry
+from mesos_actor.features.user_actors.shell import function_sources, generated_methods
 from mesos_actor.features.user_actors.shell.cluster import _Portable
 from mesos_actor.features.user_actors.state import _Receipts
 from mesos_actor.features.user_actors.supervisor import NamespaceSpec
@@ -174,6 +175,7 @@ PICKLED = (
     *(code_pickler.find_export, code_pickler._cache_again, code_pickler._dispatch_again, code_pickler._new_lock),
     *(deferred._itself, deferred._forward_reference, deferred._type_parameter, deferred._sentinel),
     *(deferred._alias, deferred._fill_alias),
+    *(function_sources.compile_source, generated_methods.fill_dataclass, generated_methods.fill_named_tuple),
 )
 """The private names that the library puts into pickles."""
 
@@ -298,9 +300,9 @@ ON_THE_WIRE = (
     *MESSAGES.values(),
     *PAYLOADS,
     link._DECODER.type,
-    *_structs_of(lane, wire, frames, instructions, transfers),
+    *_structs_of(lane, wire, frames, stored_code, instructions, transfers),
 )
-INSIDE_TASKS = tuple(_structs_of(executors, exec_sessions, questions, frames))
+INSIDE_TASKS = tuple(_structs_of(executors, exec_sessions, questions, frames, stored_code))
 """What a running task's own programs exchange with the cluster: executors, Python actors and `srun`."""
 ENCODED = {"records": STORED, "wire": ON_THE_WIRE, "tasks": INSIDE_TASKS}
 

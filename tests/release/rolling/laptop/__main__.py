@@ -19,6 +19,7 @@ from typing import Any
 
 import mesos_actor
 from mesos_actor import Cluster, ClusterExecutor, Framework, Offer, Ref, Resources, Status, TaskState, command_task
+from mesos_actor.protocol.task_state import Reason
 from mesos_actor.transport.codec import EARLY_MESSAGES
 
 from .own_code import Counter, examine, wait_once
@@ -39,6 +40,7 @@ class Chain(Framework):
         self.finished = 0
         self.launches = 0
         self.current = ""
+        self.started = ""
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         for offer in offers:
@@ -51,10 +53,17 @@ class Chain(Framework):
                 self.accept(offer, [command_task(self.current, f"sleep {3 * PACE_S}", share)])
 
     def on_update(self, status: Status) -> None:
-        if status.task_id != self.current or not mesos_actor.is_terminal(status.state):
+        if status.task_id != self.current:
             return
-        # A launch that meets the restart of a daemon is dropped before it has run.
-        assert status.state in (TaskState.FINISHED, TaskState.DROPPED), status
+        if not mesos_actor.is_terminal(status.state):
+            if status.state is TaskState.RUNNING:
+                self.started = status.task_id
+            return
+
+        # A launch that meets the restart of a daemon is dropped, or is lost with the leader and unknown to the next.
+        is_unknown = (status.state, status.reason) == (TaskState.GONE, Reason.RECONCILIATION)
+        has_never_run = self.started != self.current and (is_unknown or status.state is TaskState.DROPPED)
+        assert status.state is TaskState.FINISHED or has_never_run, status
         self.finished += status.state is TaskState.FINISHED
         self.current = ""
         if STOP.exists():

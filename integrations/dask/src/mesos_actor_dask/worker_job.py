@@ -4,19 +4,32 @@ import asyncio
 import json
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from distributed.deploy.spec import ProcessInterface
 
-from mesos_actor import CommandHandle, MesosActorError
+from mesos_actor import CommandHandle, Commands, MesosActorError
 from mesos_actor_dask import worker_main
-lazy from mesos_actor_dask.cluster import MesosActorCluster
 
 PROGRAM_FILE = "dask-worker.py"
 CLOSE_GRACE_S = 3.0
 """How long a worker that the scheduler has removed may take to exit: before SIGTERM, and again before SIGKILL."""
 STDERR_TAIL_BYTES = 2_000
 STDERR_TIMEOUT_S = 5.0
+
+
+class Owner(Protocol):
+    """What a worker's job needs from its cluster."""
+
+    commands: Commands
+    worker_spec: dict[str, Any]
+    """The workers that are wanted, by name."""
+
+    def _on_refusal(self, error: Exception) -> None: ...
+
+    async def _on_worker_end(self, worker: WorkerJob, exited_normally: bool, reason: str) -> None: ...
+
+    async def _retire_surplus(self) -> None: ...
 
 
 class WorkerJob(ProcessInterface):
@@ -26,7 +39,7 @@ class WorkerJob(ProcessInterface):
         self,
         scheduler: str,
         name: str,
-        cluster: MesosActorCluster,
+        cluster: Owner,
         python: str,
         files: Mapping[str, bytes | str],
         **arguments: Any,

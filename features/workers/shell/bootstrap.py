@@ -24,8 +24,6 @@ IMAGE_WORKDIR = "MESOS_ACTOR_IMAGE_WORKDIR"
 """The variable that holds the working directory of a worker's image, which is put on Python's path."""
 problems: list[str] = []
 """Why this process is not in the environment that was asked for. A worker refuses all work with this text."""
-other_versions: list[str] = []
-"""The program's version of Python, if that is all that it has asked for and the agent has another."""
 
 
 def enter(module: str, sends_progress: bool = True) -> None:
@@ -44,7 +42,6 @@ def enter(module: str, sends_progress: bool = True) -> None:
     if not is_visible and wanted.get("version", VERSION) != VERSION:  # the agent's Python cannot read the pickles
         wanted = {"python": wanted["version"], "digest": ""}
         description = json.dumps(wanted)
-        other_versions.append(wanted["python"])
     python = wanted["python"]
     try:
         _add_package_folders(wanted.get("records", {}))

@@ -41,7 +41,8 @@ def describe_variables(source: str, top: Top | None, modules: Iterable[str], own
         for name, value in sorted(portable.items())
         if (name in words or name.startswith(prefixes)) and name not in own and not looks_like_credential(name, value)
     }
-    if sys.flags.lazy_imports > 0 and _LAZY_IMPORTS not in own:  # also after `-X lazy_imports=all`
+    is_all_lazy = sys.flags.lazy_imports > 0  # type: ignore[attr-defined]  # also after `-X lazy_imports=all`
+    if is_all_lazy and _LAZY_IMPORTS not in own:
         values[_LAZY_IMPORTS] = "all"
     return SentVariables(values, frozenset(own), frozenset(map(_checksum, portable.keys() - values.keys())))
 

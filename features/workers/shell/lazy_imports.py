@@ -80,13 +80,16 @@ def submodules_for(code: CodeType, values: Iterable[Any]) -> list[Declaration]:
     it shows neither. Python keeps them for the whole process, until the submodule is imported.
     """
     values = list(values)
-    unresolved = [f"{declaration.target}." for declaration in declarations_among(values)]
-    packages = unresolved + [f"{value.__name__}." for value in values if type(value) is ModuleType]
+    unresolved = tuple(f"{declaration.target}." for declaration in declarations_among(values))
+    imported = (value for value in values if type(value) is ModuleType and "__path__" in vars(value))
+    packages = (*unresolved, *(f"{package.__name__}." for package in imported))
     if not packages:
         return []
 
-    # cloudpickle itself sends the imported submodules of an imported package.
-    known = [*sys.lazy_modules, *(name for name in list(sys.modules) if name.startswith(tuple(unresolved)))]
+    known = [name for name in list(sys.lazy_modules) if name.startswith(packages)]
+    if unresolved:  # cloudpickle itself sends the imported submodules of an imported package
+        known += (name for name in list(sys.modules) if name.startswith(unresolved))
+
     names = set(_names_in(code))
     found = set()
     for package in packages:

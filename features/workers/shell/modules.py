@@ -160,7 +160,7 @@ def declared_sources() -> dict[str, Path]:
 
 def _own_roots(*first: Path) -> list[Path]:
     """Return the folders that may hold the program's top-level modules."""
-    roots = [Path(entry).resolve() for entry in (*first, *sys.path)]
+    roots = [Path(entry).resolve() for entry in (*map(str, first), *sys.path)]
     roots += [path.parents[entry.count("/")] for entry, path, _ in _imported() if path.match(entry)]
     return [root for root in dict.fromkeys(roots) if _is_own(f"{root}{os.sep}")]
 

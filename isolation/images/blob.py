@@ -6,10 +6,10 @@ import hashlib
 import io
 import lzma
 from collections.abc import Callable
+from compression import zstd
 from typing import IO, cast
 
 import msgspec
-import zstandard
 from isal import igzip, igzip_lib
 
 from mesos_actor.isolation.images.errors import LAYER_BOUND, ImageError, ImageTooLarge
@@ -181,7 +181,7 @@ class Layer:
     def _next_piece(self) -> bytes:
         try:
             data = self._plain.read(_PIECE_BYTES)
-        except (EOFError, IsalError, gzip.BadGzipFile, zstandard.ZstdError) as error:
+        except (EOFError, IsalError, gzip.BadGzipFile, zstd.ZstdError) as error:
             raise ImageError(f"{self._what}: the compressed data is damaged or cut off: {error}") from None
         self.count += len(data)
         self._hash.update(data)
@@ -228,8 +228,8 @@ def decompressed(blob: Blob) -> ByteSource:
     if first.startswith(_GZIP):
         return igzip.IGzipFile(mode="rb", fileobj=blob)  # type: ignore[no-untyped-call]
     if first.startswith(_ZSTD):
-        unpacker = zstandard.ZstdDecompressor(max_window_size=MAX_WINDOW_BYTES)
-        return unpacker.stream_reader(cast("IO[bytes]", blob), read_across_frames=True, closefd=False)
+        limit = {zstd.DecompressionParameter.window_log_max.value: MAX_WINDOW_BYTES.bit_length() - 1}
+        return zstd.ZstdFile(cast("IO[bytes]", blob), options=limit)
     if first.startswith(_XZ):
         return _Streams(blob, lambda: lzma.LZMADecompressor(memlimit=MAX_WINDOW_BYTES))
     return _Streams(blob, bz2.BZ2Decompressor) if is_compressed(first) else blob

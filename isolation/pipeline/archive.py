@@ -10,10 +10,10 @@ import stat
 import time
 import zipfile
 import zlib
+from compression import zstd
 from typing import IO, cast
 
 import msgspec
-import zstandard
 
 from mesos_actor.isolation.images.blob import Blob, IsalError, decompressed
 from mesos_actor.isolation.images.directory import Parts
@@ -41,7 +41,7 @@ _BLOCK_BYTES = 4_096
 _DAMAGED = (
     zipfile.BadZipFile,
     EOFError,
-    zstandard.ZstdError,
+    zstd.ZstdError,
     lzma.LZMAError,
     zlib.error,
     IsalError,

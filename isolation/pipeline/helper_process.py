@@ -48,7 +48,7 @@ TEMPORARY_STATUSES = frozenset({202, 408, 429, *range(500, 600)}) - {501, 505}
 """The HTTP statuses that mean "not now" (SourceAway). By RFC 9110, 202 says that the work is not done yet, and an
 unknown 5xx counts as 500. Only 501 and 505 blame the request.
 """
-_PACKAGES = ("msgspec", "urllib3", "isal", "zstandard", "jinja2", "markupsafe")
+_PACKAGES = ("msgspec", "urllib3", "isal", "jinja2", "markupsafe")
 _POLL_S = 0.1
 _CHUNK_BYTES = 1 << 18
 _PIPE_BYTES = 1 << 20

@@ -26,7 +26,7 @@ ONLY_LINUX = (
     "mesos_actor.transport.routing.tunnels",
     "mesos_actor.features.gateway.shell.port_sharing",
 )
-LINUX_PACKAGES = ("cgroupspy", "isal", "pynvml", "re2", "urllib3", "yaml", "zstandard")
+LINUX_PACKAGES = ("cgroupspy", "isal", "pynvml", "re2", "urllib3", "yaml")
 """What setup.cfg installs only on Linux."""
 touched: list[str] = []
 

@@ -6,11 +6,11 @@ import json
 import lzma
 import tarfile
 from collections.abc import Callable
+from compression import zstd
 from contextlib import closing
 from pathlib import Path
 
 import pytest
-import zstandard
 
 from mesos_actor.isolation.host_paths.rights import Reader, ReadRules
 from mesos_actor.isolation.images.errors import ImageError
@@ -57,7 +57,7 @@ def test_layout(layout: Path, tag: str) -> None:
     assert diff_ids(f"oci:{layout}{tag}") == (sha(LOWER), sha(UPPER))
 
 
-@pytest.mark.parametrize("pack", [bytes, gzip.compress, zstandard.compress, lzma.compress, bz2.compress])
+@pytest.mark.parametrize("pack", [bytes, gzip.compress, zstd.compress, lzma.compress, bz2.compress])
 def test_layout_in_a_tarball(layout: Path, tmp_path: Path, pack: Callable[[bytes], bytes]) -> None:
     (tmp_path / "image.tar").write_bytes(pack(tar_of(layout)))
 

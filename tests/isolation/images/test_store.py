@@ -7,12 +7,12 @@ import lzma
 import os
 import tarfile
 import threading
+from compression import zstd
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
-import zstandard
 
 from mesos_actor.isolation.disk.fullness import Space
 from mesos_actor.isolation.images.blob import Blob, UnpackLimits
@@ -135,7 +135,7 @@ def test_root_has_the_attributes_of_the_highest_layer_that_names_it(store: Image
     [
         bytes,
         gzip.compress,
-        zstandard.compress,
+        zstd.compress,
         lzma.compress,
         bz2.compress,
         lambda data: lzma.compress(data[:99]) + bytes(8) + lzma.compress(data[99:]) + bytes(4),
@@ -154,7 +154,7 @@ def test_zeros_after_the_end_of_an_archive_may_be_missing(store: ImageStore, cut
 def test_zstd_in_frames_with_others_between_them(store: ImageStore) -> None:
     """As `zstd:chunked` has it: a frame for each file, and what is said of them in frames to be skipped."""
     skipped = b"\x50\x2a\x4d\x18" + (5).to_bytes(4, "little") + b"about"
-    frames = [zstandard.compress(BASE[at : at + 700]) for at in range(0, len(BASE), 700)]
+    frames = [zstd.compress(BASE[at : at + 700]) for at in range(0, len(BASE), 700)]
 
     store.add(MemorySource(BASE, blobs={BASE: skipped.join([*frames, b""])}), "app")
 
@@ -178,7 +178,7 @@ BAD: dict[str, tuple[MemorySource, str]] = {
     "shorter": (MemorySource(BASE, size=1 << 20), "it is cut off: 10240 bytes, not the 1048576 promised"),
     "longer": (MemorySource(BASE, size=100), "it is longer than the 100 bytes promised"),
     "cut off": (MemorySource(BASE, blobs={BASE: gzip.compress(BASE)[:-20]}), "damaged or cut off"),
-    "cut off zstd": (MemorySource(BASE, blobs={BASE: zstandard.compress(BASE)[:-20]}), "cut off|content's digest"),
+    "cut off zstd": (MemorySource(BASE, blobs={BASE: zstd.compress(BASE)[:-20]}), "cut off|content's digest"),
     "damaged zstd": (MemorySource(BASE, blobs={BASE: b"\x28\xb5\x2f\xfd" + b"x" * 99}), "damaged or cut off"),
     "cut off xz": (MemorySource(BASE, blobs={BASE: lzma.compress(BASE)[:-20]}), "damaged or cut off: it ends"),
     "damaged bzip2": (MemorySource(BASE, blobs={BASE: b"BZh91AY&SY" + b"x" * 99}), "damaged or cut off: Invalid"),
@@ -468,7 +468,7 @@ def test_layers_are_read_several_at_a_time(store: ImageStore) -> None:
     assert len(store.add(Meeting(BASE, UPPER, OTHER), "app", at_a_time=3).layers) == 3
 
 
-@pytest.mark.parametrize(("pack", "reads"), [(bytes, 0), (zstandard.compress, 1)])
+@pytest.mark.parametrize(("pack", "reads"), [(bytes, 0), (zstd.compress, 1)])
 @pytest.mark.parametrize("size_bytes", [99_999, 200_000])
 def test_an_image_that_cannot_fit_is_refused_early_and_once(
     tmp_path: Path, pack: Any, reads: int, size_bytes: int

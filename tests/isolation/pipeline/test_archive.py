@@ -9,10 +9,10 @@ import stat
 import tarfile
 import zipfile
 from collections.abc import Callable
+from compression import zstd
 from pathlib import Path
 
 import pytest
-import zstandard
 
 from mesos_actor.isolation.pipeline.archive import unpack
 from mesos_actor.isolation.pipeline.fetch_target import FetchTarget
@@ -151,7 +151,7 @@ def test_a_huge_name_takes_no_memory(sandbox: Path, tmp_path: Path) -> None:
         get(sandbox, packed)
 
 
-@pytest.mark.parametrize("compress", [bytes, gzip.compress, bz2.compress, lzma.compress, zstandard.compress])
+@pytest.mark.parametrize("compress", [bytes, gzip.compress, bz2.compress, lzma.compress, zstd.compress])
 def test_any_tar_keeps_links_times_and_modes(sandbox: Path, tmp_path: Path, compress: Callable[[bytes], bytes]) -> None:
     (folder := tmp_path / "venv").mkdir()
     (folder / "python").symlink_to("/usr/bin/python3")

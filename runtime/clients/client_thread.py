@@ -101,9 +101,6 @@ class ClientThread:
         """Wait for the client's end, unless the caller is in its thread."""
         if self.is_current or not self.is_alive:
             return
-        # Before Python 3.13, a `Thread.join` that Ctrl-C interrupts marks the thread as ended. The interpreter would
-        # then exit without waiting for the client to end its tasks.
-        self.ended.result()
         self._thread.join()
 
     def refuse_blocking(self, what: str) -> None:

@@ -92,7 +92,6 @@ async def addresses_of(host: str, limit_s: float = PROBE_S) -> list[str]:
     """Look a host up again, and return its addresses; the last known ones if there is no answer within `limit_s`."""
     if known_addresses(host) != [host]:
         with contextlib.suppress(TimeoutError):
-            # Python 3.11's `wait_for` would swallow a cancellation that comes together with the answer.
             async with asyncio.timeout(limit_s):
                 await asyncio.shield(asyncio.wrap_future(_look_up(host)))
     return known_addresses(host)

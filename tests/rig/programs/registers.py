@@ -66,8 +66,7 @@ class Weights:
             await client.__aexit__(None, None, None)
 
     async def finish(self) -> None:
-        """Start no new requests and wait for those in flight. (Cancelling could leave their outcome open: before Python
-        3.12 `wait_for` may lose a cancellation.)"""
+        """Start no new requests and wait for those in flight. Cancelling would leave their outcome open."""
         self.over = True
         await asyncio.gather(*self.tasks)
 

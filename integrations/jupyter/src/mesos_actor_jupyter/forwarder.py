@@ -52,8 +52,7 @@ class Forwarder:
 
     async def _forward(self, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # Closing is the only report that is needed: ZeroMQ connects again, as it does while a local kernel starts.
-        # A cancelled handler would be logged as an error by Python 3.11.
-        with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
+        with contextlib.closing(writer), contextlib.suppress(OSError):
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 kernel_reader, kernel_writer = await asyncio.open_connection(self._remote_ip, port)
             await asyncio.gather(_copy(reader, kernel_writer), _copy(kernel_reader, writer))

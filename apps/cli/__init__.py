@@ -23,6 +23,8 @@ in use.
 def main() -> None:
     """The entry point. Exits with a status of `Exit`."""
     hand_over("mesos-actor")
+    if len(sys.argv) <= 3 and sys.argv[-1] in ("--help", "-h"):  # in a longer line, the word may be a task's
+        sys.set_lazy_imports("all")  # help needs a command's signature, and little of what its module imports
     if sys.argv[1:] and sys.argv[1] in SERVED["mesos-actor"]:
         os._exit(run_to_the_end())
     run_here()
@@ -74,7 +76,8 @@ def _run(arguments: list[str]) -> None:
         print(f"mesos-actor {__version__}")
         return
     progress.enable()
-    _import_msgspec()
+    if sys.get_lazy_imports() != "all":
+        _import_msgspec()
     run(arguments)
 
 

@@ -13,6 +13,7 @@ import pytest
 import mesos_actor
 from mesos_actor._version import __version__
 from mesos_actor.apps.cli import app, commands
+from mesos_actor.apps.resident.front import OFF_VARIABLE
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
 
 COMMANDS = (
@@ -74,6 +75,25 @@ def test_the_version_is_told_without_loading_anything_heavy() -> None:
 
 def test_help_does_not_load_what_only_a_cluster_needs() -> None:
     assert loaded_by("--help") & {"zmq", "psutil", "sqlite3", "cloudpickle"} == set()
+
+
+def test_the_help_of_submit_loads_nothing_that_submits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(OFF_VARIABLE, "1")
+
+    loaded = loaded_by("submit", "--help")
+
+    assert [name for name in loaded if ".job_client" in name or ".protocol.messages" in name] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["submit", "run", "start", "service", "what-if"])
+def test_help_is_the_same_although_all_its_imports_are_lazy(name: str) -> None:
+    def help_by(function: str) -> str:
+        program = f"from mesos_actor.apps.cli import {function}; {function}()"
+        env = os.environ | {OFF_VARIABLE: "1"}
+        return subprocess.check_output([sys.executable, "-c", program, name, "--help"], env=env, text=True)
+
+    assert help_by("main") == help_by("run_here") != ""
 
 
 def test_the_installed_command_and_the_module_are_the_same() -> None:

@@ -128,6 +128,8 @@ def is_late(evaluator: Any) -> bool:
     if getattr(evaluator, "__generated_by_dataclasses__", False):  # it reads the annotations of all base classes
         kind = cells_of(evaluator)["__class__"].cell_contents
         return any(is_late(vars(base).get("__annotate_func__")) for base in kind.__mro__)
+    if evaluator.__code__.co_names == ("__slot__",):  # in a worker, it only calls the evaluator that has travelled
+        return any(map(is_late, evaluator.__globals__["__slot__"]))
     # The evaluators that `typing` makes only name its own imports, and hold classes that cannot be pickled.
     return evaluator.__globals__.get("__name__") != "typing" and _may_resolve(evaluator)
 

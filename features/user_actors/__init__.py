@@ -5,6 +5,7 @@
          ▼                                        │
     `caller` ─────────▶ an incarnation in a `worker`: one start of the user's class, with its `turns` and `state`
 
-`api` and `cluster` have the public classes, `codec` the types of messages, and `frames` all that travels. The same
-modules run in one process and across hosts (features/user_actors/shell), and in the simulator.
+`api` and `cluster` have the public classes, `codec` the types of messages, `frames` all that travels, and `stored_code`
+the form of an actor's code. The same modules run in one process and across hosts (features/user_actors/shell), and in
+the simulator.
 """

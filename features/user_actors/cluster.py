@@ -3,7 +3,7 @@
 import abc
 import inspect
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple, NoReturn, Protocol, Self, Unpack
 
@@ -34,7 +34,7 @@ from mesos_actor.features.user_actors.codec import (
     name_of,
 )
 from mesos_actor.features.user_actors.directory import HEARTBEAT_S
-from mesos_actor.features.user_actors.fingerprints import COMPILER, fingerprint_of
+from mesos_actor.features.user_actors.fingerprints import fingerprint_of
 from mesos_actor.features.user_actors.frames import (
     MAX_NAMES,
     MAX_RECORD_BYTES,
@@ -82,13 +82,13 @@ class Settleable(Answer[Any], Protocol):
 
 class Packed(NamedTuple):
     """An actor's class in the form that is sent to workers: the `code` and `modules` of a `Spawn`, and the `workdir` of
-    its `Spec`, with a digest for its `fingerprint` if the class has a source file.
+    its `Spec`, with the digests for its `fingerprint` that source files can improve.
     """
 
     code: bytes
     modules: str = ""
     workdir: str = ""
-    source_digest: str = ""
+    fingerprint: Mapping[str, str] = frozendict()
     why_bound: str = ""
     """Why the code starts only on this version of Python; empty if it starts on later ones too."""
 
@@ -340,14 +340,13 @@ class BaseCluster(abc.ABC):
         task, environment = self._admit(task_keys(kind, options))
         description, image, requirements = environment
         spec, parcel = checked_spec(kind, args, group, self.identity, options, task, self._codec, outbox)
-        code, modules, workdir, source_digest, why_bound = self._pack(kind, task, environment)
+        code, modules, workdir, fingerprint, why_bound = self._pack(kind, task, environment)
         if why_bound and options.get("detached"):
             self._write_log(
                 f"{kind.__name__} is stored as byte code only, because {why_bound}. On hosts with another version of "
                 "Python, the actor will keep its state and wait for a new spawn"
             )
-        if source_digest:
-            spec.fingerprint[f"code {COMPILER} source"] = source_digest
+        spec.fingerprint.update(fingerprint)
         spec = msgspec.structs.replace(
             spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image, workdir=workdir
         )

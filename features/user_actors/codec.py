@@ -5,10 +5,13 @@ import dataclasses
 import enum
 import hashlib
 import inspect
+import re
 import typing
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
+from itertools import filterfalse
+from types import LazyImportType
 from typing import Any
 
 import msgspec
@@ -279,9 +282,22 @@ def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
     """Return a handler's annotations as types. Raises InvalidInput if one cannot be resolved."""
     try:
         return typing.get_type_hints(function, include_extras=True)
-    except (NameError, TypeError, AttributeError, SyntaxError) as error:
+    except (NameError, TypeError, AttributeError, SyntaxError, ImportError) as error:
         fix = "define the type at the top level of its module, or remove the annotation"
         raise InvalidInput(f"{function.__qualname__}: an annotation cannot be resolved ({error}); {fix}") from None
+
+
+def _is_annotated_lazily(function: Callable[..., Any]) -> bool:
+    """Whether a handler's annotations name a global that is an unresolved lazy import, in quotes or not."""
+    function = inspect.unwrap(function)
+    evaluator = getattr(function, "__annotate__", None)
+    if not inspect.isfunction(evaluator):
+        return False
+
+    code = evaluator.__code__
+    quoted = " ".join(constant for constant in code.co_consts if isinstance(constant, str))
+    names = (*code.co_names, *re.findall(r"\w+", quoted))
+    return any(type(evaluator.__globals__.get(name)) is LazyImportType for name in names)
 
 
 class Codec:
@@ -377,8 +393,9 @@ class Codec:
             raise InvalidInput(f"the arguments of {function.__qualname__}: {type(error).__name__}: {error}") from None
 
     def check(self, kind: type[Actor], arguments: bytes, parcel: Parcel | None = None) -> None:
-        """Check that all annotations of the handlers can be decoded, and that the constructor takes `arguments`."""
-        for function in handlers_of(kind).values():
+        """Check that all annotations of the handlers can be decoded, and that the constructor takes `arguments`. A
+        handler whose annotations name an unresolved lazy import is checked only at its first call."""
+        for function in filterfalse(_is_annotated_lazily, handlers_of(kind).values()):
             for name, annotation in annotations_of(function).items():
                 if name != "return" and _arrives_by_put(annotation):
                     continue

@@ -16,16 +16,22 @@ from mesos_actor.features.workers.values import Handle
 
 COMPILER = hashlib.sha256(inspect.getclosurevars.__code__.co_code).hexdigest()[:8]
 """Names this Python's compiler by a sample of its bytecode. Digests of code from two compilers cannot be compared."""
+CODE = f"code {COMPILER}"
+"""The key of the byte code's digest in a fingerprint."""
+
+type IsDeclared = Callable[[dict[str, Any], str], bool]
+"""Whether a name among a module's globals is that of a lazy import, resolved or not."""
 
 
 def fingerprint_of(kind: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, str]:
     """Return the `fingerprint` of a `Spec`, for arguments that the constructor takes."""
     named = inspect.signature(constructor_of(kind)).bind(None, *args, **kwargs).arguments
-    code = sorted(repr(_shape_of(part)) for part in own_parts(kind) if not isinstance(part, ModuleType))
-    return {
-        "arguments": _digest_of(dict(named)).hex(),
-        f"code {COMPILER}": _digest_of(code).hex(),
-    }
+    return {"arguments": _digest_of(dict(named)).hex(), CODE: code_digest(own_parts(kind))}
+
+
+def code_digest(parts: list[Any]) -> str:
+    """Return the digest of the byte code of a class's `own_parts`."""
+    return _digest_of(sorted(repr(_shape_of(part)) for part in parts if not isinstance(part, ModuleType))).hex()
 
 
 def _digest_of(value: Any) -> bytes:
@@ -53,12 +59,13 @@ def _digest_of(value: Any) -> bytes:
     return digest.digest()[:12]
 
 
-def own_parts(kind: type) -> list[Any]:
-    """Return the class, and the user's classes, functions and modules that it refers to, however indirectly."""
+def own_parts(kind: type, is_declared: IsDeclared = lambda _scope, _name: False) -> list[Any]:
+    """Return the class, and the user's classes, functions and modules that it refers to, however indirectly. Lazy
+    imports are not followed, since one run of a program may have resolved what another has not."""
     found: dict[int, Any] = {id(kind): kind}
     unread = [kind]
     while unread:
-        for part in _referred_by(unread.pop()):
+        for part in _referred_by(unread.pop(), is_declared):
             part = _function_in(part)
             if id(part) not in found and _is_own(part):
                 found[id(part)] = part
@@ -82,7 +89,7 @@ def _function_in(part: Any) -> Any:
     return part
 
 
-def _referred_by(part: Any) -> Iterator[Any]:
+def _referred_by(part: Any, is_declared: IsDeclared) -> Iterator[Any]:
     if isinstance(part, type):
         yield from part.__bases__
         yield from _members_of(part).values()
@@ -91,7 +98,7 @@ def _referred_by(part: Any) -> Iterator[Any]:
         names = names_in(part.__code__)
         scopes = [part.__globals__]
         for scope in scopes:
-            for value in (scope[name] for name in names if name in scope):
+            for value in (scope[name] for name in names if name in scope and not is_declared(scope, name)):
                 yield value
                 if isinstance(value, ModuleType) and _is_own(value) and all(vars(value) is not old for old in scopes):
                     scopes.append(vars(value))

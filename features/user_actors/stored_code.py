@@ -106,7 +106,7 @@ def refusal_of(code: Code, python: Python, hostname: str) -> str:
         return ""
 
     wanted = version_text(code.python)
-    why = ", whose byte code was stored without the source," if python > code.python else ","
+    why = ", since its code was stored without a source," if python > code.python else ","
     return (
         f"{REFUSAL}{wanted}{why} and its worker on {hostname} has {version_text(python)}. Its state is kept: "
         f"spawn it again under the same name with Python {version_text(python)}"

@@ -46,7 +46,7 @@ from mesos_actor.runtime.logs import Log, ProgramLog
 from mesos_actor.runtime.session import client_session
 from mesos_actor.transport.routing.routes import Routes, relay_pass
 lazy from mesos_actor.features.user_actors.shell.packing import pack
-lazy from mesos_actor.features.user_actors.shell.sources import source_digest
+lazy from mesos_actor.features.user_actors.shell.sources import code_fingerprint
 
 MAX_STAND_IN_BYTES = 64 << 10
 """Limit on each value that goes with a script's top. An actor's code is stored in the registry, so it must be small."""
@@ -197,7 +197,7 @@ class Cluster(ThreadedCluster):
         if name != sent.name or abs(now_s - sent.at_s) > RENEW_S:
             workdir = store_modules(self._connection, self._role, archive) if name else ""
             sent = self._sent = _SentModules(name, workdir, now_s)
-        return Packed(code, digest_of(name.encode() + program)[:32], sent.workdir, source_digest(kind), why_bound)
+        return Packed(code, digest_of(name.encode() + program)[:32], sent.workdir, code_fingerprint(kind), why_bound)
 
 
 @dataclass(frozen=True)

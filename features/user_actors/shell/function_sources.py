@@ -54,10 +54,15 @@ def find_source(function: FunctionType) -> str:
     for text in _texts_of(function):
         for source in _candidates(text, code):
             if _compiles_to(source, code):
-                digest = digest_of(msgspec.msgpack.encode(source))
-                SOURCES[digest] = source
-                return digest
+                return add_source(source)
     raise NoSource(f"the source of {code.co_qualname} is not in {code.co_filename}, line {code.co_firstlineno}")
+
+
+def add_source(source: FunctionSource) -> str:
+    """Add a source to SOURCES, and return its digest."""
+    digest = digest_of(msgspec.msgpack.encode(source))
+    SOURCES[digest] = source
+    return digest
 
 
 def _texts_of(function: FunctionType) -> Iterator[_Text]:
@@ -127,7 +132,7 @@ def _cut_out(text: _Text, node: _Function) -> str:
 
 def _compiles_to(source: FunctionSource, code: CodeType) -> bool:
     try:
-        compiled = _compile(source)
+        compiled = compile_function(source)
     except SyntaxError:  # another function's text, which does not fit this closure
         return False
     return compiled.replace(co_flags=code.co_flags) == code  # one flag says whether the function is nested
@@ -167,7 +172,7 @@ def _without_header(node: _Function, first_line: int) -> ast.stmt:
 
 
 @lru_cache(1_024)
-def _compile(source: FunctionSource) -> CodeType:
+def compile_function(source: FunctionSource) -> CodeType:
     """Compile the function inside empty classes and functions that are named like those around the original. They give
     it its closure, its `super()` and its private names. Raises SyntaxError."""
     statement = _without_header(_parse_function(source), source.first_line)
@@ -187,7 +192,7 @@ def _compile(source: FunctionSource) -> CodeType:
     imports = [ast.Import([ast.alias(name)]) for name in source.imported_names]
     module = ast.fix_missing_locations(ast.Module([*imports, closure]))
     with warnings.catch_warnings(action="ignore"):  # the program has shown them
-        code = compile(module, source.file, "exec", source.future_flags, dont_inherit=True)
+        code: CodeType = compile(module, source.file, "exec", source.future_flags, dont_inherit=True)
 
     for _ in range(depth):
         code = next(constant for constant in code.co_consts if isinstance(constant, CodeType))
@@ -200,7 +205,7 @@ def _compile(source: FunctionSource) -> CodeType:
 def compile_source(digest: str) -> CodeType:
     """Return the byte code of one of SOURCES. Portable pickles call this. Raises SyntaxError and ConfigError."""
     source = SOURCES[digest]
-    code = _compile(source)
+    code = compile_function(source)
     if code.co_freevars != source.free_names:  # the pickle fills the cells by their positions
         raise ConfigError(f"this Python gives {source.qualified_name} another closure than the one that was stored")
     return code

@@ -24,7 +24,7 @@ def without_generated(kind: type, fill: Fill, state: tuple[Attributes, Any]) -> 
     """Return what replaces cloudpickle's function `fill`, and the `state` with which that fills a class."""
     attributes, slots = state
     own = {name: value for name, value in attributes.items() if name not in _OF_THE_COMPILER}
-    if "__annotations_cache__" in attributes:
+    if "__annotations_cache__" in attributes:  # in a worker, for a class that has come by value
         own.setdefault("__annotations__", attributes["__annotations_cache__"])
 
     if "__dataclass_fields__" in vars(kind):
@@ -41,9 +41,13 @@ def without_generated(kind: type, fill: Fill, state: tuple[Attributes, Any]) -> 
 
 
 def _is_generated(attribute: Any) -> bool:
-    function = inspect.unwrap(attribute) if isinstance(attribute, FunctionType | classmethod | staticmethod) else None
+    function = attribute.__func__ if isinstance(attribute, classmethod | staticmethod) else attribute
     if not isinstance(function, FunctionType):
         return type(attribute).__module__ == "dataclasses" and hasattr(attribute, "__get__")  # a late docstring
+
+    function = inspect.unwrap(function)
+    if not isinstance(function, FunctionType):  # the user has wrapped something else
+        return False
     module = str(function.__globals__.get("__name__"))
     is_evaluated = function.__code__.co_qualname.startswith("__create_fn__.") or module.startswith("namedtuple_")
     return is_evaluated or (module in ("dataclasses", "collections") and function.__name__.startswith("_"))
@@ -65,14 +69,18 @@ def fill_dataclass(kind: Any, state: tuple[Fill, Any, dict[str, bool], list[Any]
     fill, attributes, options, fields = state
     fill(kind, attributes)
     own = dict(vars(kind))
-    annotations = kind.__annotations__
+    evaluator = kind.__annotate__  # if the class has one, reading its annotations would resolve a lazy import
+    annotations = None if evaluator else kind.__annotations__
 
     kind.__annotations__ = {name: _MARKERS[field_kind] for name, _, field_kind, _ in fields}
     for name, _, _, field_options in fields:
         setattr(kind, name, dataclasses.field(**field_options))
     dataclasses.dataclass(kind, **options)
 
-    kind.__annotations__ = annotations
+    if evaluator:
+        kind.__annotate__ = evaluator
+    else:
+        kind.__annotations__ = annotations
     for name, annotation, _, _ in fields:
         kind.__dataclass_fields__[name].type = annotation
         if name in own:

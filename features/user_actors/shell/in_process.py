@@ -11,6 +11,7 @@ from mesos_actor.features.user_actors.client import Client, OnAnswer
 from mesos_actor.features.user_actors.cluster import ClassTable, Packed
 from mesos_actor.features.user_actors.directory import Directory
 from mesos_actor.features.user_actors.frames import Assignment, Delegate, FromWorker, LaneAddress, SupervisorRequest
+from mesos_actor.features.user_actors.shell.sources import code_fingerprint
 from mesos_actor.features.user_actors.shell.threaded import ThreadedCluster
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.worker import Worker
@@ -71,7 +72,7 @@ class InProcessCluster(ThreadedCluster):
         self._node.end(None)
 
     def _pack(self, kind: type[Actor], task: object, wanted: object) -> Packed:
-        return Packed(self._classes.code_of(kind))
+        return Packed(self._classes.code_of(kind), fingerprint=code_fingerprint(kind))
 
 
 class _Node(ThreadPlatform):

@@ -11,6 +11,7 @@ import sys
 import threading
 import zipfile
 import zlib
+from collections.abc import Iterator
 from functools import lru_cache, reduce
 from importlib import import_module
 from pathlib import Path
@@ -22,6 +23,7 @@ import msgspec
 
 from mesos_actor.features.user_actors.api import Actor, Ref
 from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES
+from mesos_actor.features.user_actors.shell.evaluators import is_evaluator, with_source
 from mesos_actor.features.user_actors.shell.function_sources import SOURCES, NoSource, compile_source, find_source
 from mesos_actor.features.user_actors.shell.generated_methods import without_generated
 from mesos_actor.features.user_actors.stored_code import (
@@ -62,14 +64,15 @@ class _Pickler(CallPickler):
             if isinstance(obj, type) and issubclass(obj, msgspec.Struct):
                 fix = "define it in a module beside the script, or make it a dataclass"
                 raise TypeError(f"{obj.__name__}: a msgspec.Struct of {obj.__module__} cannot be sent; {fix}")
-            if not late_annotations(obj):  # or else their evaluator travels, and takes its globals along
-                self._note_annotations(obj, obj.__annotations__)
+            self._note_annotations(obj)
         return super().reducer_override(obj)
 
-    def _note_annotations(self, obj: Any, annotations: dict[str, Any]) -> None:
+    def _note_annotations(self, obj: Any) -> None:
         # Code from `exec` has globals that are not those of the module that it names.
         module = sys.modules.get(obj.__module__)
         scope = obj.__globals__ if isinstance(obj, FunctionType) else getattr(module, "__dict__", {})
+        evaluator = late_annotations(obj)  # reading such annotations may resolve a lazy import
+        annotations = annotations_as_text(evaluator) if evaluator else obj.__annotations__
         words = _NAMES(" ".join(map(str, annotations.values())))
         names = {word: scope[word] for word in words if word in scope and word != "__main__"}
         if scope is self.script.globals:
@@ -82,10 +85,16 @@ class _PortablePickler(_Pickler):
     """Puts the digest of a function's source in the place of its byte code. Raises NoSource."""
 
     def reducer_override(self, obj: Any) -> Any:
+        if isinstance(obj, FunctionType) and is_evaluator(obj):
+            with _as_missing_source(obj):
+                obj = with_source(obj)
         reduced = super().reducer_override(obj)
         if reduced is NotImplemented:
             return reduced
+        with _as_missing_source(obj):
+            return self._without_byte_code(obj, reduced)
 
+    def _without_byte_code(self, obj: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
         make, arguments, *rest = reduced
         if isinstance(obj, FunctionType) and arguments and isinstance(arguments[0], CodeType):
             _, scope, *others = arguments
@@ -99,11 +108,16 @@ class _PortablePickler(_Pickler):
             rest[0] = (*without_generated(obj, fill, attributes), program_has_it)
         return make, arguments, *rest
 
-    def unevaluated(self, owner: type | FunctionType, evaluator: FunctionType) -> dict[str, Any]:
-        """An evaluator has no source of its own, so the annotations go as text."""
-        texts = annotations_as_text(evaluator)
-        self._note_annotations(owner, texts)
-        return {"__annotations__": texts}
+
+@contextlib.contextmanager
+def _as_missing_source(obj: Any) -> Iterator[None]:
+    """Any other error would only leave a variable out, and the actor would lack it years later."""
+    try:
+        yield
+    except NoSource:
+        raise
+    except Exception as error:  # the user's classes and annotations may be made in any way
+        raise NoSource(f"{obj!r:.100} cannot be rebuilt from a source ({error!r})") from error
 
 
 def _is_by_value(module: str) -> bool:

@@ -153,3 +153,48 @@ def test_another_run_gets_a_singleton_only_with_the_same_code_and_arguments(clus
     assert "exists with other arguments;" in run(SINGLETON.replace('"abc"', '"ab"'))
     assert "exists with other code;" in run(SINGLETON.replace("RATE = 2", "RATE = 3"))
     assert "exists with other code;" in run(SINGLETON.replace("RATE *", "RATE +"))
+
+
+OUTLIVING = """
+import logging, sys
+from mesos_actor import Actor, Cluster
+from mesos_actor.features.user_actors.shell import packing
+
+logging.basicConfig(stream=sys.stdout)
+if sys.argv[1] == "earlier":
+    packing.THIS_PYTHON = (3, sys.version_info.minor - 1)
+
+def successor(count):
+    return count + 1
+
+class Written(Actor):
+    def add(self):
+        self.persist("count", successor(self.persisted("count", 0)))
+        return self.persisted("count", 0)
+
+exec("class Evaluated(Written):\\n    def add(self): return super().add()")
+
+with Cluster() as cluster:
+    written = cluster.spawn(Written, name="written", detached=True)
+    print("written:", written.ask("add").result())
+    evaluated = cluster.spawn(Evaluated, name="evaluated", detached=True)
+    if sys.argv[1] == "later":
+        print("evaluated:", evaluated.ask("add").result())
+"""
+
+
+def test_an_actor_of_an_earlier_python_starts_from_its_source_or_waits_for_a_spawn(cluster: Cluster) -> None:
+    script = cluster.write_file("outliving.py", OUTLIVING)
+
+    said = python(cluster, script, "earlier")
+    assert "written: 1" in said
+    assert "Evaluated is stored as byte code only, because the source of Evaluated.add is not in <string>" in said
+
+    def waiting() -> list[str]:
+        rows = cluster.json("actors", "list")
+        return [row["name"] for row in rows if row["state"] == "pending" and "spawn it again" in row["reason"]]
+
+    until(lambda: waiting() == ["evaluated"], "the actor says that it waits")
+    said = python(cluster, script, "later")
+    assert "written: 2" in said
+    assert "evaluated: 1" in said

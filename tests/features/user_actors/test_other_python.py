@@ -45,7 +45,7 @@ def waiting_counter(**options: Any) -> tuple[SimCluster, SimProgram]:
 
 def test_the_actor_waits_and_everybody_is_told_why() -> None:
     sim, actors = waiting_counter(max_restarts=0)
-    why = f"it needs Python {version_text(THIS_PYTHON)}, whose byte code was stored without the source"
+    why = f"it needs Python {version_text(THIS_PYTHON)}, since its code was stored without a source"
 
     for _ in range(100):  # also during its further attempts
         sim.run(0.7)

@@ -1,11 +1,13 @@
 """A `spawn` of a name that is taken returns that actor only if it has the same code and arguments."""
 
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
 
 from mesos_actor import Actor, InProcessCluster, InvalidInput
+from mesos_actor.features.user_actors.shell import sources
 
 SOURCE = """
 def helper(): return 1
@@ -18,8 +20,8 @@ class Holder(Base):
 """
 
 
-def holder_class(source: str = SOURCE) -> Any:
-    scope = {"Actor": Actor, "__name__": "notebook"}
+def holder_class(source: str = SOURCE, **names: str) -> Any:
+    scope = {"Actor": Actor, "__name__": "notebook", **names}
     exec(source, scope)  # noqa: S102 - as a notebook runs a cell
     return scope["Holder"]
 
@@ -63,3 +65,20 @@ def test_an_actor_that_was_stored_without_a_fingerprint_is_returned(monkeypatch:
             actors.spawn(holder_class(), 1, name="one")
 
         assert actors.spawn(holder_class(), 1, name="one").ask("read").result() == (1, 6)
+
+
+@pytest.mark.parametrize("is_resolved_at_first", [False, True])
+def test_the_use_of_a_lazy_import_changes_no_code(
+    is_resolved_at_first: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "lazy_rates.py").write_text("def rate(): return 2")
+    file = tmp_path / "shop.py"
+    file.write_text("lazy from lazy_rates import rate\nclass Holder(Actor):\n    def price(self): return rate()")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sources, "_SEEN_UNRESOLVED", set())
+    first, second = (holder_class(file.read_text(), __file__=str(file)) for _ in range(2))
+    (first if is_resolved_at_first else second).price(None)
+
+    with InProcessCluster() as actors:
+        actors.spawn(first, name="one")
+        assert actors.spawn(second, name="one").ask("price").result() == 2

@@ -219,6 +219,45 @@ def test_an_actor_gives_the_same_result_on_a_later_python(script: str, tmp_path:
     assert run_on_later_python(tmp_path) == at_home
 
 
+LAZY = """
+import os, sys, typing
+from mesos_actor import Actor
+from storing import store
+lazy import fractions
+lazy import library
+lazy from missing import Figure
+
+type Plot = Figure | None
+
+class Sample(Actor):
+    Size = int
+
+    def __init__(self):
+        self.was_imported = "library" in sys.modules
+        os.environ["BITS"] = "64"
+
+    def scale(self, size: Size, by: library.Factor) -> "fractions.Fraction": ...
+    def _draw(self, figure: Figure) -> Plot: return Plot
+
+    def run(self):
+        hints = typing.get_type_hints(Sample.scale)
+        return self.was_imported, library.BITS, [hint.__name__ for hint in hints.values()]
+"""
+
+
+@pytest.mark.parametrize("python", ["same", "later"])
+@pytest.mark.parametrize("ending", ["store(Sample)", "if __name__ == '__main__':\n    store(Sample)"])
+def test_a_lazy_import_is_resolved_only_where_the_actor_uses_it(ending: str, python: str, tmp_path: Path) -> None:
+    (tmp_path / "library.py").write_text("import os\nBITS = os.environ.get('BITS', '32')\nclass Factor(int): ...")
+    expected = "(False, '64', ['int', 'Factor', 'Fraction'])"
+    assert store(tmp_path, LAZY + ending) == expected
+
+    if python == "later":
+        assert run_on_later_python(tmp_path) == expected
+    else:
+        assert printed(tmp_path / "sandbox", "-c", WORKER, "same") == expected
+
+
 def test_a_class_that_was_typed_has_a_source(tmp_path: Path) -> None:
     assert store(tmp_path, IN_A_FUNCTION, is_typed=True) == "42"
     assert run_on_later_python(tmp_path) == "42"
@@ -267,7 +306,7 @@ def test_a_class_without_a_portable_form_is_stored_and_refused_later(script: str
 
     code = decode_code((tmp_path / "code").read_bytes())
     assert refusal_of(code, THIS_PYTHON, "host") == ""
-    assert "whose byte code was stored without the source" in refusal_of(code, LATER, "host")
+    assert "since its code was stored without a source" in refusal_of(code, LATER, "host")
 
 
 @pytest.mark.parametrize(("rules", "starts"), [("beside.RULES.clear()", True), ("", False)])

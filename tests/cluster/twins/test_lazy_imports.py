@@ -216,10 +216,13 @@ def test_an_actor_imports_at_its_first_use(shared, tmp_path, has_guard):
     """
     main = f"""
     with mesos_actor.Cluster(namespace="lazy-{os.getpid()}-{has_guard}") as cluster:
-        print(cluster.spawn(Reader).ask(Reader.read).result(), "numlib" in sys.modules)
+        reader = cluster.spawn(Reader, name="reader", detached=True)
+        print(reader.ask(Reader.read).result(), "numlib" in sys.modules)
+        cluster.stop("reader")
     """
     files = LIBRARY | {"model.py": "lazy import numlib, unused\ndef bits(): return numlib.BITS"}
 
     ended = run(shared, tmp_path, Script(top, main, files), has_guard=has_guard)
 
-    assert (ended.stdout, ended.stderr) == ("64 64 False\n", "")  # no warning that the actor is bound to this Python
+    assert ended.stdout == "64 64 False\n"
+    assert ended.stderr == ""  # no warning that the actor is bound to this Python

@@ -47,7 +47,7 @@ from mesos_actor.features.user_actors.frames import (
     split_layout,
     with_layout,
 )
-from mesos_actor.features.user_actors.stored_code import BYTE_CODE, THIS_PYTHON, Code, Python, decode_code
+from mesos_actor.features.user_actors.stored_code import BYTE_CODE, Code, Python, decode_code
 from mesos_actor.features.workers.environment import Environment, surroundings_of
 from mesos_actor.features.workers.values import Handle, Outbox, Parcel
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S, duration_ms
@@ -99,7 +99,7 @@ class ClassTable:
     def __init__(self) -> None:
         self._classes: list[type[Actor]] = []
 
-    def code_of(self, kind: type[Actor], python: Python = THIS_PYTHON) -> bytes:
+    def code_of(self, kind: type[Actor], python: Python) -> bytes:
         """Return an encoded `Code` that holds the class's number, as if it were byte code of that Python."""
         if kind not in self._classes:
             self._classes.append(kind)

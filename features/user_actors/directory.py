@@ -307,7 +307,8 @@ class Directory:
         if old.name in self._addresses or stored == request.code or (request.spec.owner and not old.spec.owner):
             return False
         try:
-            code, new_code = decode_code(stored), decode_code(request.code)
+            code = decode_code(stored)
+            new_code = decode_code(request.code)
         except msgspec.DecodeError as error:
             raise InvalidInput(f"code: {error}") from None
         return code.python < new_code.python and not code.portable

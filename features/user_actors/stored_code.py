@@ -10,22 +10,17 @@ Byte code is a program for one minor version of Python, and a stored actor outli
 The masters store a `Code` as the bytes that they were given, and never unpickle it.
 """
 
-import sys
 import zlib
-lazy import pickletools
 
 import msgspec
 from msgspec import Struct
 
 type Python = tuple[int, int]
 
-THIS_PYTHON: Python = (sys.version_info[0], sys.version_info[1])
-"""The version of the running interpreter."""
 REFUSAL = "it needs Python "
 """The beginning of the reason with which a worker refuses an actor. The supervisor knows a refusal by it."""
 BYTE_CODE = b"\x8c\x08CodeType"
 """The opcode that names the class of code objects. Every pickle with byte code has it."""
-_PROGRAM = b"mesos_actor.features.workers.shell.program"
 
 
 class Code(Struct, frozen=True):
@@ -83,41 +78,6 @@ def decode_portable(code: Code) -> Portable | None:
     return msgspec.msgpack.decode(zlib.decompress(code.portable), type=Portable) if code.portable else None
 
 
-def has_byte_code(pickled: bytes) -> bool:
-    """Whether a pickle, or one of the uncompressed pickles inside it, has byte code."""
-    return BYTE_CODE in pickled
-
-
-def needs_its_python(code: Code) -> bool:
-    """Whether `code.pickles` have byte code, in the class or in the program's compressed state."""
-    if has_byte_code(code.pickles):
-        return True
-    if _PROGRAM not in code.pickles:
-        return False
-    program = next(value for _, value, _ in pickletools.genops(code.pickles) if isinstance(value, bytes))
-    return has_byte_code(zlib.decompress(program))
-
-
-def refusal_of(code: Code, python: Python, hostname: str) -> str:
-    """Return why a worker with this Python cannot start the actor; empty if it can."""
-    if python == code.python:
-        return ""
-    if python > code.python and (code.portable or not needs_its_python(code)):
-        return ""
-
-    wanted = version_text(code.python)
-    why = ", since its code was stored without a source," if python > code.python else ","
-    return (
-        f"{REFUSAL}{wanted}{why} and its worker on {hostname} has {version_text(python)}. Its state is kept: "
-        f"spawn it again under the same name with Python {version_text(python)}"
-    )
-
-
 def is_refusal(reason: str) -> bool:
-    """Whether the reason of an actor's end, or of its wait, is one of `refusal_of`."""
+    """Whether the reason of an actor's end, or of its wait, is a worker's refusal (shell/refusals.py)."""
     return reason.startswith(REFUSAL)
-
-
-def version_text(python: Python) -> str:
-    """Return a version as in `3.15`."""
-    return f"{python[0]}.{python[1]}"

@@ -78,8 +78,9 @@ class ActorSupervisor(BuiltInFramework):
         self.failover_timeout_s = FAILOVER_TIMEOUT_S
         self.directory = Directory({}, self.persist, 0)
         self.labels = self._wanted_labels()
-        #: The names for which offers were asked; None: nothing was declared on this connection.
-        self._declared: list[str] | None = None
+        #: The `order` of each actor for which offers were asked; None: nothing was declared on this connection. A name
+        #: would not do, since a new actor can take the name of one that waits.
+        self._declared: list[int] | None = None
         self._killed_s: dict[str, float] = {}
         self._used_s = 0.0
         #: The kinds of waiting actors, in the order in which they take turns if there are more than MAX_KINDS.
@@ -229,16 +230,16 @@ class ActorSupervisor(BuiltInFramework):
         if (at_s := self.directory.next_start_s(self.now_s)) is not None:
             self.set_timer("delayed", at_s - self.now_s + 0.001)
         waiting = self._waiting()
-        names = [entry.name for entry in waiting]
-        if names == self._declared:
+        orders = [entry.order for entry in waiting]
+        if orders == self._declared:
             return
-        self._declared = names
+        self._declared = orders
 
         kinds = self._by_kind(waiting)
         self._turns = [key for key in dict.fromkeys([*self._turns, *kinds]) if key in kinds]
         demands = (pair for key in self._turns[:MAX_KINDS] for pair in self._demands_of(key, kinds[key]))
         self.request_demand(with_constraints(demands))
-        if not names:
+        if not waiting:
             self.suppress()
             return
 

@@ -16,8 +16,9 @@ from mesos_actor.features.user_actors.client import Client, ClientActor, ClientC
 from mesos_actor.features.user_actors.cluster import BaseCluster, ClassTable, Packed, Settleable
 from mesos_actor.features.user_actors.codec import name_of
 from mesos_actor.features.user_actors.frames import TENURE_S, LaneAddress, Outcome
+from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, refusal_of
 from mesos_actor.features.user_actors.shell.threads import make_array
-from mesos_actor.features.user_actors.stored_code import THIS_PYTHON, Python, decode_code, refusal_of
+from mesos_actor.features.user_actors.stored_code import Python, decode_code
 from mesos_actor.features.user_actors.supervisor import WORKER, NamespaceSpec
 from mesos_actor.features.user_actors.turns import Promise
 from mesos_actor.features.user_actors.worker import ActorExecutor, Observer, Worker

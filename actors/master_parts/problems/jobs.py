@@ -316,7 +316,7 @@ def _of_fault(view: View, framework: FrameworkEntry, progress: Progress, fault: 
             text = f"{ready}. {sentence(fault.text)}"
             remedy = "Provide the volume, or correct `mounts` in the service's file."
             line = command("volume", "list")
-        case "held-back" if framework.job is not None and framework.job.kind == "actors":
+        case "held-back" if framework.job is not None and not framework.job.properties.has_service_instances:
             title = f"{name} has {counted(fault.count, 'actor that waits', 'actors that wait')} for another Python"
             text = sentence(f"The actor {fault.text}")
             remedy = "Run the program that spawns the actor again, or give a host the actor's Python."

@@ -3,6 +3,7 @@
 import asyncio
 import random
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from mesos_actor.features.jobs.ends import read_end
@@ -11,6 +12,7 @@ from mesos_actor.features.user_actors.client import Client, OnAnswer
 from mesos_actor.features.user_actors.cluster import ClassTable, Packed
 from mesos_actor.features.user_actors.directory import Directory
 from mesos_actor.features.user_actors.frames import Assignment, Delegate, FromWorker, LaneAddress, SupervisorRequest
+from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON
 from mesos_actor.features.user_actors.shell.sources import code_fingerprint
 from mesos_actor.features.user_actors.shell.threaded import ThreadedCluster
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
@@ -72,7 +74,7 @@ class InProcessCluster(ThreadedCluster):
         self._node.end(None)
 
     def _pack(self, kind: type[Actor], task: object, wanted: object) -> Packed:
-        return Packed(self._classes.code_of(kind), fingerprint=code_fingerprint(kind))
+        return Packed(self._classes.code_of(kind, THIS_PYTHON), fingerprint=code_fingerprint(kind))
 
 
 class _Node(ThreadPlatform):
@@ -87,7 +89,7 @@ class _Node(ThreadPlatform):
         self.ended: asyncio.Future[None] = self.loop.create_future()
         self.load = classes.load
         self._warn = log
-        self.pack = classes.code_of
+        self.pack = partial(classes.code_of, python=THIS_PYTHON)
         self.client = Client(identity, self, self)
         self._worker = Worker(self, self)
         self._directory = Directory({}, lambda _key, _value: None, self.now_s)

@@ -26,15 +26,8 @@ from mesos_actor.features.user_actors.frames import MAX_RECORD_BYTES
 from mesos_actor.features.user_actors.shell.evaluators import is_evaluator, with_source
 from mesos_actor.features.user_actors.shell.function_sources import SOURCES, NoSource, compile_source, find_source
 from mesos_actor.features.user_actors.shell.generated_methods import without_generated
-from mesos_actor.features.user_actors.stored_code import (
-    THIS_PYTHON,
-    Code,
-    Portable,
-    decode_code,
-    decode_portable,
-    has_byte_code,
-    needs_its_python,
-)
+from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, has_byte_code, needs_its_python
+from mesos_actor.features.user_actors.stored_code import Code, Portable, decode_code, decode_portable
 from mesos_actor.features.workers.shell.lazy_imports import annotations_as_text, late_annotations
 from mesos_actor.features.workers.shell.modules import is_installed
 from mesos_actor.features.workers.shell.namespace import ABSENT, Script, adopted, fill_class, own_script, read_place

@@ -19,15 +19,9 @@ import zmq
 from mesos_actor.features.user_actors.api import Actor
 from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, Assignment, LaneAddress
 from mesos_actor.features.user_actors.shell.links import WorkerLinks
+from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, refusal_of, version_text
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
-from mesos_actor.features.user_actors.stored_code import (
-    THIS_PYTHON,
-    Code,
-    decode_code,
-    decode_portable,
-    refusal_of,
-    version_text,
-)
+from mesos_actor.features.user_actors.stored_code import Code, decode_code, decode_portable
 from mesos_actor.features.user_actors.worker import ActorExecutor, Worker
 from mesos_actor.features.workers.shell.bootstrap import add_user_folders, missing_module_hint, problems
 from mesos_actor.features.workers.shell.namespace import explain

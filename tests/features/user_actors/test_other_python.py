@@ -6,7 +6,7 @@ import pytest
 
 from mesos_actor import Actor, InvalidInput, NotDelivered, Ref
 from mesos_actor.features.user_actors.directory import Directory
-from mesos_actor.features.user_actors.stored_code import THIS_PYTHON, version_text
+from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, version_text
 from mesos_actor.simulation.cluster import user_actors
 from mesos_actor.simulation.cluster.workload import UseActors
 from mesos_actor.simulation.runs.trial import ClusterShape, Trial, play
@@ -50,7 +50,8 @@ def test_the_actor_waits_and_everybody_is_told_why() -> None:
     for _ in range(100):  # also during its further attempts
         sim.run(0.7)
         info = actors.info("visits")
-        assert (info.state, info.reason[: len(why)]) == ("pending", why)
+        assert info.state == "pending"
+        assert info.reason.startswith(why)
     assert info.reason.endswith(f"spawn it again under the same name with Python {version_text(LATER)}")
 
     (problem,) = rows(sim, "problems")
@@ -73,6 +74,20 @@ def test_a_new_spawn_takes_over_the_state_and_the_waiting_calls() -> None:
     assert actors.info("visits").reason == ""
     sim.run(10)
     assert rows(sim, "problems") == []
+
+
+def test_a_new_spawn_replaces_an_attempt_that_waits_for_capacity() -> None:
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    sim.user_actors.other_pythons = {sim.agents[0].host.name: LATER}
+    actors.spawn(Counter, name="visits", cpus=1)
+    while not actors.info("visits").reason.startswith("it needs Python"):
+        sim.run(0.01)
+    sim.faults.crash(sim.agents[0], machine=True, restart_after_s=30)
+    sim.run(10)
+
+    sim.user_actors.python = LATER
+    assert actors.spawn(Counter, name="visits", cpus=0.5).ask(Counter.add).result(90) == 1
 
 
 def test_the_wait_outlasts_the_leader() -> None:

@@ -11,7 +11,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from mesos_actor.features.user_actors.stored_code import THIS_PYTHON, decode_code, decode_portable, refusal_of
+from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, refusal_of
+from mesos_actor.features.user_actors.stored_code import decode_code, decode_portable
 
 pytestmark = pytest.mark.slow
 

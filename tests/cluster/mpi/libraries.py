@@ -181,8 +181,11 @@ def check_faults(site: Site, count: int) -> None:
 
 def main() -> None:
     mode, *arguments = sys.argv[1:] or [""]
-    if mode not in ("worlds", "faults") or not shutil.which("mpicc", path=PATH):
+    if mode not in ("worlds", "faults"):
         sys.exit(__doc__)
+    if not shutil.which("mpicc", path=PATH):
+        print("needs: apt-get install gcc openmpi-bin libopenmpi-dev", file=sys.stderr)
+        sys.exit(3)  # release-check then says "not run"
 
     # A member's task has its own /tmp, and each host its own /run.
     with tempfile.TemporaryDirectory(prefix="mpi-", dir="/opt") as shared, Network() as network:

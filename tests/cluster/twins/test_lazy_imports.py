@@ -4,8 +4,8 @@ import os
 
 import pytest
 
+from tests.cluster.twins.running import STANDARD, printed, run
 from tests.cluster.twins.scripts import Script
-from tests.cluster.twins.test_twins import STANDARD, printed, run
 
 READS_BITS = 'import os\nBITS = os.environ.get("BITS", "32")\nclass Array: ...'
 UNUSED = 'import os\nprint("unused was imported", flush=True)\nos._exit(3)'

@@ -1,40 +1,13 @@
 """A script prints the same on the cluster as with ProcessPoolExecutor, or fails with a message that names the cause."""
 
 import os
-import subprocess
-import sys
-import textwrap
 
 import pytest
 
-from tests.cluster.real_cluster import LIMIT_S, ROOT
+from tests.cluster.real_cluster import ROOT
 from tests.cluster.twins.commands import SITUATIONS
+from tests.cluster.twins.running import CLUSTER, STANDARD, printed, run
 from tests.cluster.twins.scripts import SCRIPTS, Script
-
-STANDARD = """
-import functools, multiprocessing
-from concurrent.futures import ProcessPoolExecutor
-Pool = functools.partial(ProcessPoolExecutor, mp_context=multiprocessing.get_context("fork"))
-"""
-CLUSTER = """
-import functools, mesos_actor
-Pool = functools.partial(mesos_actor.ClusterExecutor, cpus=0.1)
-"""
-
-
-def run(cluster, folder, script, pools=CLUSTER, *, has_guard=True):
-    for name, text in (script.files | {"main.py": script.text(has_guard=has_guard), "pools.py": pools}).items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(textwrap.dedent(text))
-    command = [sys.executable, *script.options, "main.py", "--scale", "5"]
-    env = cluster.environment() | script.env
-    return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-
-
-def printed(*arguments, **options):
-    ended = run(*arguments, **options)
-    assert ended.returncode == 0, ended.stderr
-    return ended.stdout
 
 
 @pytest.mark.parametrize(

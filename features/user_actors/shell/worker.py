@@ -18,7 +18,9 @@ import zmq
 
 from mesos_actor.features.user_actors.api import Actor
 from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, Assignment, LaneAddress
+from mesos_actor.features.user_actors.shell.function_sources import SOURCES
 from mesos_actor.features.user_actors.shell.links import WorkerLinks
+from mesos_actor.features.user_actors.shell.packing import pack_child
 from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, refusal_of, version_text
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.stored_code import Code, decode_code, decode_portable
@@ -36,8 +38,6 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.runtime.session import run_executor
 from mesos_actor.transport.lane import SharedLaneListener
 from mesos_actor.transport.routing.routes import Routes
-lazy from mesos_actor.features.user_actors.shell.function_sources import SOURCES
-lazy from mesos_actor.features.user_actors.shell.packing import pack_child
 
 
 def load(code: Code, sandbox: Path) -> type[Actor]:

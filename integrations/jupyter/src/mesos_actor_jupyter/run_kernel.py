@@ -3,6 +3,8 @@
 It is sent with the task, and needs only the standard library. Usage: run_kernel.py DIRECTORY KERNEL_COMMAND...
 """
 
+from __future__ import annotations  # noqa: TID251 - Python 3.8
+
 import json
 import os
 import signal

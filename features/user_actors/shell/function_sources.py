@@ -1,8 +1,8 @@
 """Finds the source of a function in a program, and compiles that source in a worker that has a later Python.
 
-Only the function's own text is stored, since the rest of a script may have passwords. A text counts as the source only
-if compiling it gives the very byte code that the function has. So a file that was edited since its import is noticed,
-and two lambdas in one line are told apart.
+Only the function's own text is stored, without its comments, since those and the rest of a script may have passwords.
+A text counts as the source only if compiling it gives the very byte code that the function has. So a file that was
+edited since its import is noticed, and two lambdas in one line are told apart.
 """
 
 import __future__  # noqa: TID251 - the user's code may have its annotations as text
@@ -11,6 +11,7 @@ import ast
 import contextlib
 import inspect
 import linecache
+import tokenize
 import warnings
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
@@ -76,7 +77,7 @@ def _texts_of(function: FunctionType) -> Iterator[_Text]:
         yield text
 
     for source in [source for source in SOURCES.values() if source.file == file]:
-        yield _Text(source.text.split("\n"), source.line, _parse_function(source), frozenset(source.imported_names))
+        yield _Text(source.text.split("\n"), source.line, parse_function(source), frozenset(source.imported_names))
 
 
 @lru_cache(16)
@@ -85,7 +86,18 @@ def _parse_file(lines: tuple[str, ...]) -> _Text | None:
         tree = parse("".join(lines))
     except SyntaxError, ValueError:  # it has been edited since its import
         return None
-    return _Text([line.removesuffix("\n") for line in lines], 1, tree, frozenset(_imported_in(tree)))
+    return _Text(_without_comments(lines), 1, tree, frozenset(_imported_in(tree)))
+
+
+def _without_comments(lines: Sequence[str]) -> list[str]:
+    """A comment ends its line, so all code keeps its position."""
+    bare = [line.removesuffix("\n") for line in lines]
+    with warnings.catch_warnings(action="ignore"):  # the program has shown them
+        for token in tokenize.generate_tokens(iter(lines).__next__):
+            if token.type == tokenize.COMMENT:
+                row, column = token.start
+                bare[row - 1] = bare[row - 1][:column].rstrip()
+    return bare
 
 
 def _imported_in(node: ast.AST) -> Iterator[str]:
@@ -141,7 +153,8 @@ def _compiles_to(source: FunctionSource, code: CodeType) -> bool:
 # -- in both -----------------------------------------------------------------------------------------------------------
 
 
-def _parse_function(source: FunctionSource) -> _Function:
+def parse_function(source: FunctionSource) -> _Function:
+    """Return a new tree of the function. Raises SyntaxError."""
     if source.qualified_name.endswith("<lambda>"):
         tree = parse(f"(\n{source.text})")
     else:
@@ -175,7 +188,7 @@ def _without_header(node: _Function, first_line: int) -> ast.stmt:
 def compile_function(source: FunctionSource) -> CodeType:
     """Compile the function inside empty classes and functions that are named like those around the original. They give
     it its closure, its `super()` and its private names. Raises SyntaxError."""
-    statement = _without_header(_parse_function(source), source.first_line)
+    statement = _without_header(parse_function(source), source.first_line)
     names = source.qualified_name.split(".")
     depth = 2
     for name, following in reversed(list(pairwise(names))):

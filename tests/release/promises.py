@@ -176,6 +176,7 @@ PICKLED = (
     *(deferred._itself, deferred._forward_reference, deferred._type_parameter, deferred._sentinel),
     *(deferred._alias, deferred._fill_alias),
     *(function_sources.compile_source, generated_methods.fill_dataclass, generated_methods.fill_named_tuple),
+    *(generated_methods.get_field_values, generated_methods.set_field_values),
 )
 """The private names that the library puts into pickles."""
 

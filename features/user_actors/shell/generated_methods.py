@@ -5,12 +5,10 @@ worker's Python generates its own.
 import collections
 import dataclasses
 import inspect
-from collections.abc import Callable
 from types import FunctionType
 from typing import Any, ClassVar
 
-type Fill = Callable[[type, Any], object]
-type Attributes = dict[str, Any]
+from mesos_actor.features.workers.shell.classes import Attributes, Fill, is_class_variable, split_attributes
 
 _OF_THE_COMPILER = ("__annotate_func__", "__annotations_cache__", "__classdictcell__")
 _OF_DATACLASSES = ("__dataclass_fields__", "__dataclass_params__")
@@ -20,27 +18,40 @@ _MARKERS = {"_FIELD": Any, "_FIELD_INITVAR": dataclasses.InitVar, "_FIELD_CLASSV
 """The kind of a dataclass's field -> an annotation that makes a field of that kind."""
 
 
-def without_generated(kind: type, fill: Fill, state: tuple[Attributes, Any]) -> tuple[Fill, Any]:
-    """Return what replaces cloudpickle's function `fill`, and the `state` with which that fills a class."""
-    attributes, slots = state
+def without_generated(kind: type, fill: Fill, attributes: Attributes) -> list[tuple[Fill, Any]]:
+    """Return the stages that fill a class, as `CodePickler.stages_of` does. The first generates the methods."""
     own = {name: value for name, value in attributes.items() if name not in _OF_THE_COMPILER}
     if "__annotations_cache__" in attributes:  # in a worker, for a class that has come by value
         own.setdefault("__annotations__", attributes["__annotations_cache__"])
 
     if "__dataclass_fields__" in vars(kind):
-        own = {name: value for name, value in own.items() if name not in _OF_DATACLASSES and not _is_generated(value)}
-        options = {name: getattr(vars(kind)["__dataclass_params__"], name) for name in _CLASS_OPTIONS}
-        fields = list(map(_describe_field, vars(kind)["__dataclass_fields__"].values()))
-        return fill_dataclass, (fill, (own, slots), options, fields)
-
+        return _stages_of_dataclass(kind, fill, own)
     if issubclass(kind, tuple) and "_field_defaults" in vars(kind):
         names = vars(kind)["_fields"]
-        own = {name: value for name, value in own.items() if name not in names and not _is_generated(value)}
-        return fill_named_tuple, (fill, (own, slots), names, list(vars(kind)["_field_defaults"].values()))
-    return fill, (own, slots)
+        own = {name: value for name, value in own.items() if name not in names and not is_generated(value)}
+        first, *later = split_attributes(own)
+        defaults = list(vars(kind)["_field_defaults"].values())
+        return [(fill_named_tuple, (fill, (first, {}), names, defaults)), *((fill, (stage, {})) for stage in later)]
+    return [(fill, (stage, {})) for stage in split_attributes(own)]
 
 
-def _is_generated(attribute: Any) -> bool:
+def _stages_of_dataclass(kind: type, fill: Fill, attributes: Attributes) -> list[tuple[Fill, Any]]:
+    own = {name: value for name, value in attributes.items() if name not in _OF_DATACLASSES and not is_generated(value)}
+    # Only `slots=True` generates these two, and that option would make a second class.
+    for name, method in (("__getstate__", get_field_values), ("__setstate__", set_field_values)):
+        if is_generated(attributes.get(name)):
+            own[name] = method
+
+    first, *later = split_attributes(own)
+    if "__post_init__" in own:  # `dataclass` only asks whether there is one
+        first.setdefault("__post_init__", None)
+    options = {name: getattr(vars(kind)["__dataclass_params__"], name) for name in _CLASS_OPTIONS}
+    fields = list(map(_describe_field, vars(kind)["__dataclass_fields__"].values()))
+    return [(fill_dataclass, (fill, (first, {}), options, fields)), *((fill, (stage, {})) for stage in later)]
+
+
+def is_generated(attribute: Any) -> bool:
+    """Whether Python has made this attribute of a dataclass or a named tuple."""
     function = attribute.__func__ if isinstance(attribute, classmethod | staticmethod) else attribute
     if not isinstance(function, FunctionType):
         return type(attribute).__module__ == "dataclasses" and hasattr(attribute, "__get__")  # a late docstring
@@ -56,6 +67,8 @@ def _is_generated(attribute: Any) -> bool:
 def _describe_field(field: dataclasses.Field[Any]) -> tuple[str, Any, str, dict[str, Any]]:
     values = {name: getattr(field, name) for name in _FIELD_OPTIONS}
     options = {name: value for name, value in values.items() if value is not dataclasses.MISSING}
+    if is_class_variable(field):  # its value may hold instances, and comes with the class's data
+        options.pop("default", None)
     field_kind = field._field_type.name  # type: ignore[attr-defined]  # noqa: SLF001 - nothing public tells an InitVar
     return field.name, field.type, field_kind, options | {"metadata": dict(field.metadata), "doc": field.doc}
 
@@ -67,6 +80,8 @@ def fill_dataclass(kind: Any, state: tuple[Fill, Any, dict[str, bool], list[Any]
     """Set the attributes of a dataclass that comes by value. It declares its inherited fields too, because a base that
     refers to it is filled later."""
     fill, attributes, options, fields = state
+    if "__hash__" in vars(kind):  # the empty class forbids hashing, which `dataclass` would take for the user's wish
+        del kind.__hash__
     fill(kind, attributes)
     own = dict(vars(kind))
     evaluator = kind.__annotate__  # if the class has one, reading its annotations would resolve a lazy import
@@ -87,6 +102,17 @@ def fill_dataclass(kind: Any, state: tuple[Fill, Any, dict[str, bool], list[Any]
             setattr(kind, name, own[name])
         elif name in vars(kind):
             delattr(kind, name)
+
+
+def get_field_values(instance: Any) -> list[Any]:
+    """The `__getstate__` of a frozen dataclass with slots."""
+    return [getattr(instance, field.name) for field in dataclasses.fields(instance)]
+
+
+def set_field_values(instance: Any, values: list[Any]) -> None:
+    """The `__setstate__` of a frozen dataclass with slots."""
+    for field, value in zip(dataclasses.fields(instance), values, strict=True):
+        object.__setattr__(instance, field.name, value)
 
 
 def fill_named_tuple(kind: type, state: tuple[Fill, Any, tuple[str, ...], list[Any]]) -> None:

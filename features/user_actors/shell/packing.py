@@ -28,9 +28,10 @@ from mesos_actor.features.user_actors.shell.function_sources import SOURCES, NoS
 from mesos_actor.features.user_actors.shell.generated_methods import without_generated
 from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, has_byte_code, needs_its_python
 from mesos_actor.features.user_actors.stored_code import Code, Portable, decode_code, decode_portable
+from mesos_actor.features.workers.shell.classes import Attributes, Fill
 from mesos_actor.features.workers.shell.lazy_imports import annotations_as_text, late_annotations
 from mesos_actor.features.workers.shell.modules import is_installed
-from mesos_actor.features.workers.shell.namespace import ABSENT, Script, adopted, fill_class, own_script, read_place
+from mesos_actor.features.workers.shell.namespace import ABSENT, Script, adopted, own_script, read_place
 from mesos_actor.features.workers.shell.parcels import CallPickler, Evaluated, Pickling, as_variable, pickled, prelude
 from mesos_actor.features.workers.shell.program import Program, enter, entered
 from mesos_actor.features.workers.shell.script import running_top
@@ -96,10 +97,11 @@ class _PortablePickler(_Pickler):
                 scope = Evaluated(vars, Evaluated(import_module, module))
                 rest[0][1]["__globals__"] = {}
             arguments = (Evaluated(compile_source, find_source(obj)), scope, *others)
-        elif isinstance(obj, type) and fill_class in rest:
-            fill, attributes, program_has_it = rest[0]
-            rest[0] = (*without_generated(obj, fill, attributes), program_has_it)
         return make, arguments, *rest
+
+    def stages_of(self, kind: type, fill: Fill, attributes: Attributes) -> list[tuple[Fill, Any]]:
+        with _as_missing_source(kind):
+            return without_generated(kind, fill, attributes)
 
 
 @contextlib.contextmanager

@@ -21,6 +21,13 @@ from typing import Any, NamedTuple
 import cloudpickle
 
 from mesos_actor.features.workers.shell.arrays import Reduced, reduce_array
+from mesos_actor.features.workers.shell.classes import (
+    Attributes,
+    Fill,
+    in_stages,
+    prepare_empty_class,
+    split_attributes,
+)
 from mesos_actor.features.workers.shell.deferred import DeferringPickler, reduce_deferred
 from mesos_actor.features.workers.shell.namespace import (
     PROGRAM_ID,
@@ -207,13 +214,25 @@ class CodePickler(DeferringPickler):
         if reduced is NotImplemented or len(reduced) == 2:
             return reduced
 
-        make, arguments, attributes, *_, fill = reduced
-        attributes[0].pop("__msgspec_cache__", None)  # msgspec keeps an unpicklable object in each class it decodes
+        make, arguments, (attributes, _), *_, fill = reduced
+        attributes.pop("__msgspec_cache__", None)  # msgspec keeps an unpicklable object in each class it decodes
+        prepare_empty_class(kind, arguments, attributes)
         is_home = script.program_id == PROGRAM_ID
         if is_home:
             SENT_CLASSES.add(kind)
-        state = fill, attributes, is_home or kind in RECEIVED_CLASSES
-        return make_class, (make, arguments, kind.__bases__), state, None, None, fill_class
+        states = [(*stage, is_home or kind in RECEIVED_CLASSES) for stage in self.stages_of(kind, fill, attributes)]
+        return (
+            make_class,
+            (make, arguments, kind.__bases__),
+            in_stages(kind, fill_class, states),
+            None,
+            None,
+            fill_class,
+        )
+
+    def stages_of(self, kind: type, fill: Fill, attributes: Attributes) -> list[tuple[Fill, Any]]:
+        """Return the functions that fill a class, each with its state. `fill` is cloudpickle's."""
+        return [(fill, (stage, {})) for stage in split_attributes(attributes)]
 
 
 def _import_module_of(kind: type) -> None:
@@ -237,5 +256,13 @@ class ResultPickler(DeferringPickler):
 
         _import_module_of(obj)
         reduced = super().reducer_override(obj)
-        # cloudpickle finds the original by an id in the arguments, and would then overwrite all of its attributes.
-        return reduced[:2] if obj in RECEIVED_CLASSES and reduced is not NotImplemented else reduced
+        if reduced is NotImplemented or len(reduced) == 2:
+            return reduced
+
+        make, arguments, (attributes, _), *_, fill = reduced
+        if obj in RECEIVED_CLASSES:
+            # cloudpickle finds the original by an id in the arguments, and would then overwrite all of its attributes.
+            return make, arguments
+        prepare_empty_class(obj, arguments, attributes)
+        states: list[Any] = [(stage, {}) for stage in split_attributes(attributes)]
+        return make, arguments, in_stages(obj, fill, states), None, None, fill

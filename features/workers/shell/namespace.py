@@ -12,11 +12,14 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import reduce
 from inspect import unwrap
+from itertools import pairwise
+from traceback import walk_tb
 from types import FunctionType, LazyImportType
 from typing import Any, NamedTuple
 
 import msgspec
 
+from mesos_actor.features.workers.shell.classes import HASHED_TOO_EARLY
 from mesos_actor.features.workers.shell.lazy_imports import catch_up
 from mesos_actor.features.workers.shell.unpickling import resolve_handle
 from mesos_actor.features.workers.values import Manifest
@@ -231,7 +234,12 @@ def adopted() -> Namespace | None:
 
 
 def explain(error: BaseException) -> None:
-    """Add to a NameError why the process lacks that global."""
+    """Add to a NameError why the process lacks that global, and to an error of an unpickled key why it has no hash."""
+    names = [frame.f_code.co_name for frame, _ in walk_tb(error.__traceback__)]
+    if isinstance(error, NameError | AttributeError) and ("unpickle", "__hash__") in pairwise(names):
+        error.add_note(HASHED_TOO_EARLY)
+        return
+
     namespace = adopted()
     if not isinstance(error, NameError) or namespace is None:
         return

@@ -155,7 +155,9 @@ def main(step):
     class Total:
         value: int = step
     class Sample(Actor):
-        def run(self): return Total(Total().value + step).value
+        def run(self):  # password: swordfish
+            # token: "marlin"
+            return Total(Total().value + step * len("#")).value
     store(Sample)
 
 main(21)
@@ -259,6 +261,37 @@ def test_a_lazy_import_is_resolved_only_where_the_actor_uses_it(ending: str, pyt
         assert printed(tmp_path / "sandbox", "-c", WORKER, "same") == expected
 
 
+OWN_INSTANCES = """
+import dataclasses, typing
+from mesos_actor import Actor
+from storing import store
+
+{opening}
+    @dataclasses.dataclass(frozen=True, slots={slots})
+    class Key:
+        value: int
+        NAMES: typing.ClassVar[dict] = {{}}
+    Key.NAMES[Key(1)] = "one"
+    DEFAULT = Key(2)
+
+    class Sample(Actor):
+        def run(self): return Key.NAMES.get(Key(1)), DEFAULT.value, hasattr(DEFAULT, "__dict__")
+    store(Sample)
+{ending}
+"""
+
+
+@pytest.mark.parametrize("slots", [False, True])
+@pytest.mark.parametrize(("opening", "ending"), [("if True:", ""), ("def main():", "main()")])
+def test_a_dataclass_arrives_with_its_instances(opening: str, ending: str, slots: bool, tmp_path: Path) -> None:
+    expected = f"('one', 2, {not slots})"
+    assert store(tmp_path, OWN_INSTANCES.format(opening=opening, ending=ending, slots=slots)) == expected
+
+    assert printed(tmp_path / "sandbox", "-c", WORKER, "same") == expected
+    assert run_on_later_python(tmp_path) == expected
+    assert run_on_later_python(tmp_path, "child") == expected
+
+
 def test_a_class_that_was_typed_has_a_source(tmp_path: Path) -> None:
     assert store(tmp_path, IN_A_FUNCTION, is_typed=True) == "42"
     assert run_on_later_python(tmp_path) == "42"
@@ -275,12 +308,12 @@ def test_a_child_starts_on_a_later_python_too(parents_python: str, tmp_path: Pat
     assert run_on_later_python(tmp_path, "child") == at_home
 
 
-def test_only_the_functions_of_a_script_are_stored(tmp_path: Path) -> None:
+def test_only_the_functions_of_a_script_are_stored_and_no_comments(tmp_path: Path) -> None:
     store(tmp_path, IN_A_FUNCTION)
 
     portable = decode_portable(decode_code((tmp_path / "code").read_bytes()))
     assert [source.text.strip() for source in portable.sources.values()] == [
-        "def run(self): return Total(Total().value + step).value"
+        'def run(self):\n\n            return Total(Total().value + step * len("#")).value'
     ]
 
 

@@ -4,8 +4,8 @@ Byte code is a program for one minor version of Python, and a stored actor outli
 
 - Code without byte code, such as a class that only names its module, starts on any later Python.
 - Code with byte code has a second, **portable** form if all its functions have a source. A later Python loads that.
-- Any other worker **refuses** the actor before the actor begins. That is no failure: the actor keeps its state, and
-  waits for a host with its Python, or for a new `spawn`.
+- Any other worker **refuses** the actor before the actor begins, and so does a later Python that fails to load the
+  code. That is no failure: the actor keeps its state, and waits for a host with its Python, or for a new `spawn`.
 
 The masters store a `Code` as the bytes that they were given, and never unpickle it.
 """
@@ -42,7 +42,7 @@ class FunctionSource(Struct, frozen=True):
     """The text of one function or lambda, with what the compiler needs to know of the function's surroundings."""
 
     text: str
-    """From `def` or `lambda` on, in its original columns."""
+    """From `def` or `lambda` on, in its original columns, without comments."""
     file: str
     line: int
     first_line: int

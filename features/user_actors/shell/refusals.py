@@ -8,6 +8,8 @@ from mesos_actor.features.user_actors.stored_code import BYTE_CODE, REFUSAL, Cod
 
 THIS_PYTHON: Python = (sys.version_info[0], sys.version_info[1])
 """The version of the running interpreter."""
+MAX_ERROR_CHARS = 200
+"""Limit on the error in a refusal, which must fit into a task's status. The worker's log has the traceback."""
 _PROGRAM = b"mesos_actor.features.workers.shell.program"
 
 
@@ -33,11 +35,20 @@ def refusal_of(code: Code, python: Python, hostname: str) -> str:
     if python > code.python and (code.portable or not needs_its_python(code)):
         return ""
 
-    wanted = version_text(code.python)
     why = ", since its code was stored without a source," if python > code.python else ","
+    return _refusal(code, why, python, hostname)
+
+
+def refusal_after(error: BaseException, code: Code, python: Python, hostname: str) -> str:
+    """Return the refusal of a worker with another Python, in which loading the code has raised `error`."""
+    text = " ".join(f"{type(error).__name__}: {error}".split())[:MAX_ERROR_CHARS]
+    return _refusal(code, f", since its code does not load on a later one ({text}),", python, hostname)
+
+
+def _refusal(code: Code, why: str, python: Python, hostname: str) -> str:
     return (
-        f"{REFUSAL}{wanted}{why} and its worker on {hostname} has {version_text(python)}. Its state is kept: "
-        f"spawn it again under the same name with Python {version_text(python)}"
+        f"{REFUSAL}{version_text(code.python)}{why} and its worker on {hostname} has {version_text(python)}. "
+        f"Its state is kept: spawn it again under the same name with Python {version_text(python)}"
     )
 
 

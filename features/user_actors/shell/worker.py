@@ -21,7 +21,7 @@ from mesos_actor.features.user_actors.frames import MAX_FRAME_BYTES, Assignment,
 from mesos_actor.features.user_actors.shell.function_sources import SOURCES
 from mesos_actor.features.user_actors.shell.links import WorkerLinks
 from mesos_actor.features.user_actors.shell.packing import pack_child
-from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, refusal_of, version_text
+from mesos_actor.features.user_actors.shell.refusals import THIS_PYTHON, refusal_after, refusal_of, version_text
 from mesos_actor.features.user_actors.shell.threads import ThreadPlatform
 from mesos_actor.features.user_actors.stored_code import Code, decode_code, decode_portable
 from mesos_actor.features.user_actors.worker import ActorExecutor, Worker
@@ -97,6 +97,7 @@ class WorkerPlatform(ThreadPlatform):
         self._output = OutputTail(self._sandbox)
         self._cwd = b""
         self._spawned_by = THIS_PYTHON
+        self._tried: dict[bytes, type[Actor]] = {}
         self.send = self._links.send
         self.hang_up = self._links.hang_up
         self.reply = self._listener.reply
@@ -106,8 +107,20 @@ class WorkerPlatform(ThreadPlatform):
         return LaneAddress(self._listener.endpoint_at(self._executor.agent_host), self._listener.key, self._secret)
 
     def refusal_of(self, code: bytes) -> str:
-        # In the wrong environment, `load` names the real cause.
-        return "" if problems else refusal_of(decode_code(code), THIS_PYTHON, os.uname().nodename)
+        decoded = decode_code(code)
+        if problems or decoded.python == THIS_PYTHON:  # in the wrong environment, `load` names the real cause
+            return ""
+        hostname = os.uname().nodename
+        if refusal := refusal_of(decoded, THIS_PYTHON, hostname):
+            return refusal
+
+        # Only an attempt shows whether the code suits this Python. In the first turn, its failure would be a crash.
+        try:
+            self._tried[code] = self.load(code)
+        except BaseException as error:  # noqa: BLE001 - the user's modules may raise anything, or exit
+            self.log(f"an actor's code does not load on this Python:\n{self.describe(error)}")
+            return refusal_after(error, decoded, THIS_PYTHON, hostname)
+        return ""
 
     def load(self, code: bytes) -> type[Actor]:
         self._code = code
@@ -119,7 +132,7 @@ class WorkerPlatform(ThreadPlatform):
                 os.chdir(self._sandbox / os.fsdecode(cwd))
             except OSError as error:
                 notify(f"actors run in a sandbox on hosts that cannot enter your directory: {error}")
-        return load(decoded, self._sandbox)
+        return self._tried.pop(code, None) or load(decoded, self._sandbox)
 
     def describe(self, error: BaseException) -> str:
         explain(error)

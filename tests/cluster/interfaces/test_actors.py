@@ -198,3 +198,41 @@ def test_an_actor_of_an_earlier_python_starts_from_its_source_or_waits_for_a_spa
     said = python(cluster, script, "later")
     assert "written: 2" in said
     assert "evaluated: 1" in said
+
+
+UNLOADABLE = """
+import sys
+from mesos_actor import Actor, Cluster
+from mesos_actor.features.user_actors.shell import packing
+
+class Removed:
+    def __reduce__(self):
+        return getattr, (str, "removed")
+
+if sys.argv[1] == "earlier":
+    packing.THIS_PYTHON = (3, sys.version_info.minor - 1)
+    STEP = Removed()
+else:
+    STEP = 1
+
+class Stepper(Actor):
+    def step(self): return STEP
+
+with Cluster() as cluster:
+    stepper = cluster.spawn(Stepper, name="stepper", detached=True, max_restarts=0)
+    if sys.argv[1] == "later":
+        print(stepper.ask("step").result())
+"""
+
+
+def test_an_actor_whose_code_does_not_load_on_a_later_python_waits_for_a_spawn(cluster: Cluster) -> None:
+    script = cluster.write_file("unloadable.py", UNLOADABLE)
+    python(cluster, script, "earlier")
+
+    def row() -> dict[str, str]:
+        return next(row for row in cluster.json("actors", "list") if row["name"] == "stepper")
+
+    until(lambda: "has no attribute 'removed'" in row()["reason"], "the actor says why it does not start")
+    assert row()["state"] == "pending"
+    assert "its code does not load on a later one (AttributeError: " in row()["reason"]
+    assert python(cluster, script, "later") == "1\n"

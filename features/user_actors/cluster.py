@@ -34,7 +34,7 @@ from mesos_actor.features.user_actors.codec import (
     name_of,
 )
 from mesos_actor.features.user_actors.directory import HEARTBEAT_S
-from mesos_actor.features.user_actors.fingerprints import fingerprint_of
+from mesos_actor.features.user_actors.fingerprints import CODE, fingerprint_of
 from mesos_actor.features.user_actors.frames import (
     MAX_NAMES,
     MAX_RECORD_BYTES,
@@ -346,14 +346,16 @@ class BaseCluster(abc.ABC):
                 f"{kind.__name__} is stored as byte code only, because {why_bound}. On hosts with another version of "
                 "Python, the actor will keep its state and wait for a new spawn"
             )
-        spec.fingerprint.update(fingerprint)
+        if fingerprint:  # it replaces the digest that was made without the source
+            spec.fingerprint.pop(CODE, None)
+            spec.fingerprint.update(fingerprint)
         spec = msgspec.structs.replace(
             spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image, workdir=workdir
         )
         request = frames.Spawn(self._token(), tuple(names), spec, code, modules, self._role, requirements)
         is_refused = False
         try:
-            self._request(request)
+            locations = self._request(request)
         except InvalidInput:
             is_refused = True
             raise
@@ -362,6 +364,10 @@ class BaseCluster(abc.ABC):
                 self._own_actors()
             if parcel is not None and not is_refused and not self._is_closed:
                 self._post(partial(_supply, names, parcel))
+
+        for location in locations:
+            if location.warning:
+                self._write_log(location.warning)
         return [Ref(name, self) for name in names]
 
     def _admit(self, keys: dict[str, Any]) -> tuple[TaskSpec, Environment]:

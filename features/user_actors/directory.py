@@ -177,7 +177,22 @@ class Directory:
             self._put(_TOKENS, encode(self._tokens))
         if isinstance(request, frames.Stop) and request.owner:
             return self.locate(entry.name for entry in self.launched.values() if entry.program == request.owner)
+        if isinstance(request, frames.Spawn):
+            return [self._with_warning(location, request.spec) for location in self.locate(request.names)]
         return self.locate(request.names)
+
+    def _with_warning(self, location: Location, spec: Spec) -> Location:
+        """Tell a `spawn` that has got an existing actor if nothing shows that the actor has the same code."""
+        name = location.info.name
+        stored = self.entries[name].spec.fingerprint if name in self.entries else spec.fingerprint
+        if stored == spec.fingerprint or any(key.startswith("code ") for key in stored.keys() & spec.fingerprint):
+            return location
+        warning = (
+            f"the actor {name!r} exists and keeps its stored code, which cannot be compared with yours, because "
+            "another release or Python has spawned it; if you have changed the code, spawn it after "
+            f"cluster.stop({name!r}, keep_state=True)"
+        )
+        return msgspec.structs.replace(location, warning=warning)
 
     def take_output(self, program: str) -> list[frames.Printed]:
         """Return and forget what the program's actors and their descendants have printed."""
@@ -432,10 +447,10 @@ class Directory:
         try:
             if isinstance(request, frames.Spawn):
                 request = self._inherit(parent, request)
-            self.execute(request, now_s)
+            locations = self.execute(request, now_s)
         except (InvalidInput, Unavailable) as error:
             return frames.Done(parent.task_id, request.token, str(error), isinstance(error, Unavailable))
-        return frames.Done(parent.task_id, request.token)
+        return frames.Done(parent.task_id, request.token, warning="".join(each.warning for each in locations))
 
     def _inherit(self, parent: Entry, request: frames.Spawn) -> frames.Spawn:
         """Return a child's request with what the child has from its parent. Raises InvalidInput if it asks for more

@@ -20,7 +20,7 @@ CODE = f"code {COMPILER}"
 """The key of the byte code's digest in a fingerprint."""
 
 type IsDeclared = Callable[[dict[str, Any], str], bool]
-"""Whether a name among a module's globals is that of a lazy import, resolved or not."""
+"""Whether a name among a module's globals is that of an import that is not to be followed."""
 
 
 def fingerprint_of(kind: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, str]:
@@ -60,8 +60,7 @@ def _digest_of(value: Any) -> bytes:
 
 
 def own_parts(kind: type, is_declared: IsDeclared = lambda _scope, _name: False) -> list[Any]:
-    """Return the class, and the user's classes, functions and modules that it refers to, however indirectly. Lazy
-    imports are not followed, since one run of a program may have resolved what another has not."""
+    """Return the class, and the user's classes, functions and modules that it refers to, however indirectly."""
     found: dict[int, Any] = {id(kind): kind}
     unread = [kind]
     while unread:

@@ -286,6 +286,8 @@ class Location(Struct, frozen=True, omit_defaults=True):
     """The number of the current or next incarnation."""
     is_building: bool = False
     """Whether `info.reason` tells how far the build of its Python environment has come."""
+    warning: str = ""
+    """Only in the answer to a `Spawn`: what its program should log about this actor."""
 
     @property
     def is_over(self) -> bool:
@@ -362,6 +364,7 @@ class Done(Struct, frozen=True, tag=True):
     token: str
     refusal: str = ""
     is_busy: bool = False
+    warning: str = ""
 
 
 class Start(Struct, frozen=True):

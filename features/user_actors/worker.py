@@ -165,6 +165,8 @@ class Incarnation:
         elif isinstance(message, frames.Done):
             if self._requests and self._requests[0][0].token == message.token and not message.is_busy:
                 self._request_s = now_s
+                if message.warning:
+                    self.log(message.warning)
                 self._requests.popleft()[1](message.refusal)
         elif isinstance(message, frames.Fence):
             self._ending = (TaskState.FAILED, message.reason)

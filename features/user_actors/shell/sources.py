@@ -1,38 +1,55 @@
-"""The digests of an actor's code that need its source files, which tell the lazy imports, and the statements that
-define the class and what it uses.
+"""The digests of an actor's code that need its source. Two actors are compared by the keys that both have.
 
-Bytecode lacks constants, class attributes and defaults. Their values may differ in each run, as that of
+Byte code lacks constants, class attributes and defaults. Their values may differ in each run, as that of
 `START = time.time()` does, so the statements that set them are compared.
 """
 
 import ast
 import sys
+from collections.abc import Iterable
 from functools import lru_cache
-from pathlib import Path
-from types import FunctionType, LazyImportType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from mesos_actor.features.user_actors.fingerprints import CODE, code_digest, names_in, own_parts
+from mesos_actor.features.user_actors.shell.code_texts import CodeTexts, is_lazy_and_own
+from mesos_actor.features.user_actors.shell.own_files import names_set_by, statements_in
 from mesos_actor.features.workers.environment import digest_of
 
-_SEEN_UNRESOLVED: set[tuple[str, str]] = set()
-"""The module and the name of each lazy import that was met unresolved. A notebook has no file that could tell later."""
+TEXT = "code text"
+"""The key of the only digest that two versions of Python can compare. A class with a function from `exec` has none."""
 
 
 def code_fingerprint(kind: type) -> dict[str, str]:
     """Return the entries of a `Spec.fingerprint` that cover the class's code."""
-    parts = own_parts(kind, _is_declared)
-    fingerprint = {CODE: code_digest(parts)}
+    found = CodeTexts(kind)
+    fingerprint = {f"{CODE} and text": _digest_of_texts([*found.texts, code_digest(found.parts)])}
+    if found.is_complete:
+        fingerprint[TEXT] = _digest_of_texts(found.texts)
+    return fingerprint | _digests_of_objects(kind)
+
+
+def _digest_of_texts(texts: Iterable[str]) -> str:
+    return digest_of("\n".join(sorted(texts)).encode())
+
+
+def _digests_of_objects(kind: type) -> dict[str, str]:
+    """Return the digests that 0.8 has stored, computed as it does. They follow the values of globals, so with a lazy
+    import of the user's code they depend on whether the program has resolved it. Such a class gets none."""
+    lazy_names = []
+
+    def note_lazy(scope: dict[str, Any], name: str) -> bool:
+        if is_lazy_and_own(scope, name):
+            lazy_names.append(name)
+        return False
+
+    parts = own_parts(kind, note_lazy)
+    if lazy_names:
+        return {}
+    digests = {CODE: code_digest(parts)}
     if digest := _source_digest(parts):
-        fingerprint[f"{CODE} source"] = digest
-    return fingerprint
-
-
-def _is_declared(scope: dict[str, Any], name: str) -> bool:
-    key = (str(scope.get("__name__")), name)
-    if type(scope[name]) is LazyImportType:
-        _SEEN_UNRESOLVED.add(key)
-    return key in _SEEN_UNRESOLVED or name in _lazy_names(scope.get("__file__") or "", id(scope.get("__spec__")))
+        digests[f"{CODE} source"] = digest
+    return digests
 
 
 def _source_digest(parts: list[Any]) -> str:
@@ -54,35 +71,13 @@ def _source_digest(parts: list[Any]) -> str:
                 used = {node.id for node in ast.walk(statement) if isinstance(node, ast.Name)} & statements.keys()
                 unread |= used - seen
                 seen |= used
-    return digest_of("\n".join(sorted(texts)).encode()) if texts else ""
-
-
-@lru_cache(256)
-def _statements(file: str, _spec_id: int) -> list[ast.stmt]:
-    """Return a module's top-level statements. It is read again only after a reload, which replaces its spec."""
-    try:
-        return ast.parse(Path(file).read_bytes()).body if file.endswith(".py") else []
-    except OSError, SyntaxError:  # deleted or edited since its import; the bytecode is still compared
-        return []
-
-
-@lru_cache(256)
-def _lazy_names(file: str, spec_id: int) -> frozenset[str]:
-    nodes = (node for statement in _statements(file, spec_id) for node in ast.walk(statement))
-    imports = (node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom) and node.is_lazy)
-    return frozenset(alias.asname or alias.name.partition(".")[0] for node in imports for alias in node.names)
+    return _digest_of_texts(texts) if texts else ""
 
 
 @lru_cache(256)
 def _statements_by_name(file: str, spec_id: int) -> dict[str, list[ast.stmt]]:
     found: dict[str, list[ast.stmt]] = {}
-    for statement in _statements(file, spec_id):
-        names = []
-        if isinstance(statement, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
-            names = [statement.name]
-        elif isinstance(statement, ast.Assign | ast.AnnAssign | ast.AugAssign):
-            nodes = ast.walk(statement)
-            names = [node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)]
-        for name in names:
+    for statement in statements_in(file, spec_id):
+        for name in names_set_by(statement):
             found.setdefault(name, []).append(statement)
     return found

@@ -1,5 +1,7 @@
 """A `spawn` of a name that is taken returns that actor only if it has the same code and arguments."""
 
+import linecache
+import zlib
 from pathlib import Path
 from typing import Any
 
@@ -7,7 +9,8 @@ import numpy as np
 import pytest
 
 from mesos_actor import Actor, InProcessCluster, InvalidInput
-from mesos_actor.features.user_actors.shell import sources
+from mesos_actor.features.user_actors import cluster, fingerprints
+from mesos_actor.features.user_actors.shell import code_texts, sources
 
 SOURCE = """
 def helper(): return 1
@@ -75,10 +78,60 @@ def test_the_use_of_a_lazy_import_changes_no_code(
     file = tmp_path / "shop.py"
     file.write_text("lazy from lazy_rates import rate\nclass Holder(Actor):\n    def price(self): return rate()")
     monkeypatch.syspath_prepend(tmp_path)
-    monkeypatch.setattr(sources, "_SEEN_UNRESOLVED", set())
+    monkeypatch.setattr(code_texts, "_SEEN_UNRESOLVED", set())
     first, second = (holder_class(file.read_text(), __file__=str(file)) for _ in range(2))
     (first if is_resolved_at_first else second).price(None)
 
     with InProcessCluster() as actors:
         actors.spawn(first, name="one")
         assert actors.spawn(second, name="one").ask("price").result() == 2
+
+
+def cell_class(source: str) -> Any:
+    """Return the class of a notebook that keeps its cells, as IPython does."""
+    name = f"<cell-{zlib.crc32(source.encode())}>"
+    linecache.cache[name] = (len(source), None, source.splitlines(keepends=True), name)
+    scope = {"Actor": Actor, "__name__": "notebook"}
+    exec(compile(source, name, "exec"), scope)  # noqa: S102 - as a notebook runs a cell
+    return scope["Holder"]
+
+
+def change_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (fingerprints, sources, cluster):
+        monkeypatch.setattr(module, "CODE", "code 0a0a0a0a")
+
+
+@pytest.mark.parametrize(("old", "new"), [("return 1", "return 5"), ("return 2", "return 6"), ("+ 3", "+ 7")])
+def test_a_later_python_compares_the_source(
+    old: str, new: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    with InProcessCluster() as actors:
+        actors.spawn(cell_class(SOURCE), name="one")
+        change_compiler(monkeypatch)
+
+        actors.spawn(cell_class("\n" + SOURCE.replace("return 1", "return (1)  # one")), name="one")
+        with pytest.raises(InvalidInput, match="exists with other code;"):
+            actors.spawn(cell_class(SOURCE.replace(old, new)), name="one")
+    assert "cannot be compared" not in caplog.text
+
+
+class Parent(Actor):
+    async def adopt(self) -> None:
+        await self.spawn(holder_class(), name="one", detached=True)
+
+
+def test_spawn_warns_if_it_cannot_compare_the_code(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]
+) -> None:
+    warning = "the actor 'one' exists and keeps its stored code, which cannot be compared with yours"
+    with InProcessCluster() as actors:
+        for _ in range(2):
+            actors.spawn(holder_class(), name="one", detached=True)
+        assert warning not in caplog.text
+        change_compiler(monkeypatch)
+
+        actors.spawn(holder_class(), name="one", detached=True)
+        assert caplog.text.count(warning) == 1
+
+        actors.spawn(Parent).ask(Parent.adopt).result()
+        assert (caplog.text + capsys.readouterr().err).count(warning) == 2

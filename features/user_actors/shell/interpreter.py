@@ -35,6 +35,6 @@ def enter_environment(module: str) -> None:
 
 
 def _version_of(wanted: dict[str, object]) -> tuple[int, int] | None:
-    """None if the user has named an interpreter, for which no other may stand in."""
+    """None if the user has named an interpreter by its path or command, for which no other may stand in."""
     found = re.fullmatch(r"(\d+)\.(\d+)", str(wanted.get("version") or wanted.get("python")))
     return (int(found[1]), int(found[2])) if found else None

@@ -24,6 +24,8 @@ PACKAGES = {"python": "3.14", "digest": "abc"}
         (PACKAGES, (3, 14), False, [PACKAGES, PACKAGES | {"python": VERSION}], False),
         (PACKAGES, (3, 15), True, [PACKAGES | {"python": VERSION}], False),
         ({"python": "/opt/python3.14"}, (3, 15), False, [{"python": "/opt/python3.14"}], True),
+        ({"python": "python3.14"}, (3, 15), False, [{"python": "python3.14"}], True),
+        ({"python": "3.14"}, (3, 14), False, [{"python": "3.14"}, AGENTS_OWN], False),
         (PACKAGES | {"python": "3.99"}, (3, 15), False, [PACKAGES | {"python": "3.99"}], True),
     ],
 )

@@ -199,15 +199,16 @@ def remove_tree(path: Path, stop: Callable[[], bool] = lambda: False) -> bool:
     return False
 
 
-def remove_all(path: Path, stop: Callable[[], bool] = lambda: False) -> None:
+def remove_all(path: Path | str, stop: Callable[[], bool] = lambda: False) -> None:
     """Remove the file, link or tree `path`, if it exists. Raises OSError, after removing as much as possible. Leaves
     the rest of a tree once `stop` returns True, because each file can wait for a lock that a task holds."""
     if not os.path.lexists(path):
         return
-    if path.is_symlink() or not path.is_dir():
-        path.unlink()
+    if not stat.S_ISDIR(os.lstat(path).st_mode):
+        os.unlink(path)  # noqa: PTH108 - the launcher does without pathlib
         return
-    walk = _Walk(os.open(path.parent, _DIRECTORY | os.O_CLOEXEC), path.name, stop)
+    parent, name = os.path.split(path)
+    walk = _Walk(os.open(parent or ".", _DIRECTORY | os.O_CLOEXEC), name, stop)
     try:
         walk.run()
     finally:

@@ -10,7 +10,6 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from pathlib import Path
 from typing import Any, NamedTuple
 
 from mesos_actor.isolation.inside import remove_all
@@ -105,7 +104,7 @@ class ContainerCache:
             return
 
         try:
-            remove_all(Path(directory))
+            remove_all(directory)
         except OSError as error:
             self._say(f"{directory} stays until the next launcher starts: {error}")
 

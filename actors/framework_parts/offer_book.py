@@ -62,7 +62,8 @@ class OfferBook:
         self, parts: Sequence[tuple[Offer, Sequence[Launch]]], refuse_ms: int, start_timeout_ms: int
     ) -> None:
         self.link.check_running()
-        task_ids = [task.task_id for _, launches in parts for launch in launches for task in launch.tasks]
+        tasks = [task for _, launches in parts for launch in launches for task in launch.tasks]
+        task_ids = [task.task_id for task in tasks]
         if len({offer.agent_id for offer, _ in parts}) < len(parts):
             raise LocalError("accept_gang: two offers are of one agent; use one, and decline the other")
         if any(launch.queued_indexes for _, launches in parts for launch in launches):
@@ -81,7 +82,7 @@ class OfferBook:
             if not self.link.leader:
                 self._drop(offer.agent_id, launches)
         if self.link.leader:
-            self.known.gangs.watch(task_ids, start_timeout_ms)
+            self.known.gangs.watch(task_ids, start_timeout_ms, [task.task_id for task in tasks if task.sidecar])
             self.link.send_to_leader(message)
 
     def _drop(self, agent: AgentId, operations: Sequence[Launch]) -> None:

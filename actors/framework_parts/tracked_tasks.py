@@ -67,6 +67,7 @@ class _Gang(msgspec.Struct, eq=False):
     live: dict[TaskId, None]
     starting: set[TaskId]
     start_timeout_ms: int
+    sidecars: frozenset[TaskId]
 
 
 class Gangs:
@@ -84,12 +85,14 @@ class Gangs:
         self._starting: dict[str, _Gang] = {}
         self._count = 0
 
-    def watch(self, task_ids: Collection[TaskId], start_timeout_ms: int) -> None:
-        """Treat these tasks as one gang from now on."""
+    def watch(self, task_ids: Collection[TaskId], start_timeout_ms: int, sidecars: Collection[TaskId] = ()) -> None:
+        """Treat these tasks as one gang from now on. `sidecars` are among them."""
         self._link.check_running()
         if task_ids:
             self._count += 1
-            gang = _Gang(str(self._count), dict.fromkeys(task_ids), set(task_ids), start_timeout_ms)
+            gang = _Gang(
+                str(self._count), dict.fromkeys(task_ids), set(task_ids), start_timeout_ms, frozenset(sidecars)
+            )
             self.of_task.update(dict.fromkeys(task_ids, gang))
             self._starting[gang.name] = gang
             self._link.ctx.set_timer(f"gang:{gang.name}", start_timeout_ms * 1_000)
@@ -101,7 +104,9 @@ class Gangs:
             return
         # A restarted scheduler cannot know that an unreachable rank had started. Its wait has a limit of its own.
         is_found_away = status.state is TaskState.UNREACHABLE and status.reason is Reason.RECONCILIATION
-        if status.state in (TaskState.RUNNING, TaskState.FINISHED) or is_found_away:
+        # A sidecar is killed once its rank has finished. If it fails before that, its rank fails too.
+        has_sidecar_ended = status.task_id in gang.sidecars and status.state in TERMINAL
+        if status.state in (TaskState.RUNNING, TaskState.FINISHED) or is_found_away or has_sidecar_ended:
             gang.starting.discard(status.task_id)
             if not gang.starting and self._starting.pop(gang.name, None) is not None:
                 ctx.cancel_timer(f"gang:{gang.name}")
@@ -109,7 +114,7 @@ class Gangs:
             del gang.live[status.task_id], self.of_task[status.task_id]
         is_patient = self._link.built_in is not None and self._link.built_in.awaits_unreachable_ranks
         is_given_up = status.state is TaskState.UNREACHABLE and not is_patient
-        if status.state in _BREAKING or is_given_up:
+        if (status.state in _BREAKING or is_given_up) and status.task_id not in gang.sidecars:
             self._break(ctx, gang)
 
     def await_fetch(self, ctx: Context, task_ids: Collection[TaskId]) -> None:

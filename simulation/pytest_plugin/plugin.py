@@ -6,6 +6,8 @@ from the package until a test needs it.
 PYTEST_DONT_REWRITE
 """
 
+# pytest evaluates the annotations of fixtures, so those that name a lazy import are quoted.
+# ruff: noqa: UP037
 import contextlib
 import functools
 import inspect
@@ -358,7 +360,7 @@ def _mesos_actor_guard_first(request: pytest.FixtureRequest) -> Iterator[None]:
 
 
 @pytest.fixture
-def sim(request: pytest.FixtureRequest, _mesos_actor_no_cluster: pytest.MonkeyPatch) -> SimCluster:
+def sim(request: pytest.FixtureRequest, _mesos_actor_no_cluster: pytest.MonkeyPatch) -> "SimCluster":
     """A simulated cluster: three masters, three agents, virtual time; see docs/python/simulator.md.
 
     `@pytest.mark.sim(agents=5, masters=1, …)` gives other arguments to `mesos_actor.testing.cluster`;
@@ -374,7 +376,7 @@ def sim(request: pytest.FixtureRequest, _mesos_actor_no_cluster: pytest.MonkeyPa
 @pytest.fixture
 def cluster(
     request: pytest.FixtureRequest, tmp_path: Path, _mesos_actor_no_cluster: pytest.MonkeyPatch
-) -> Iterator[LocalCluster]:
+) -> "Iterator[LocalCluster]":
     """A real cluster for one test: one master and two agents as processes on this host, or with `--cluster-masters` the
     one that is named. Every client in the test and in its subprocesses reaches this cluster, and no other."""
     monkeypatch = _mesos_actor_no_cluster

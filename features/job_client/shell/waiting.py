@@ -31,7 +31,7 @@ class JobEnd(NamedTuple):
     """The end of a job that was waited for."""
 
     asked_id: str
-    job: JobRow
+    job: "JobRow"  # noqa: UP037 - the class would resolve the lazy import
     """The attempt whose outcome is that of the whole job."""
     has_all_output: bool
     """False if output files are not in their place. A notice has said which."""

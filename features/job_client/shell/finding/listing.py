@@ -13,7 +13,7 @@ lazy from mesos_actor.protocol.rows.jobs import JobRow
 class JobList(NamedTuple):
     """A list of jobs: the live ones, oldest first, and then the ended ones, the last to end first."""
 
-    jobs: list[JobRow]
+    jobs: "list[JobRow]"  # noqa: UP037 - the class would resolve the lazy import
     has_more: bool
     reruns: dict[str, int]
     """A job's id -> the number of the batch that has run it again."""

@@ -22,7 +22,7 @@ class JobTarget(NamedTuple):
     for the whole job.
     """
 
-    job: JobRow
+    job: "JobRow"  # noqa: UP037 - the class would resolve the lazy import
     part: str = ""
 
     def names_attempt(self) -> bool:

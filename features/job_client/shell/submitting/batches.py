@@ -55,14 +55,14 @@ class Draft(NamedTuple):
     """The validated form of `data`, if that was checked already."""
     predecessor: str = ""
     """The batch that it runs again."""
-    leftovers: Sequence[Leftover] = ()
+    leftovers: "Sequence[Leftover]" = ()  # noqa: UP037 - the class would resolve the lazy import
     checkpoints: Mapping[str, bytes] = {}
     """The records by which a rerun finds the checkpoints of its instances."""
     folders: Mapping[str, bytes] = {}
     """Likewise, for the folders that the job's finished instances have handed on."""
     commit: str = ""
     """The git commit of the workdirs that were sent for the predecessor."""
-    cron_run: JobRow | None = None
+    cron_run: "JobRow | None" = None  # noqa: UP037 - the class would resolve the lazy import
     """The job's first attempt, if a cron job has started that."""
     stored: dict[str, Any] | None = None
     """That cron job's batch, if `data` is made from it. The cron job then submits the rerun."""

@@ -46,7 +46,7 @@ class FirstLook(NamedTuple):
     """A snapshot of a job to wait for, taken when the job was found. A job that has ended needs no further query."""
 
     framework_id: str
-    attempts: list[JobRow]
+    attempts: "list[JobRow]"  # noqa: UP037 - the class would resolve the lazy import
 
 
 async def first_look(client: Client, job: JobRow) -> FirstLook:

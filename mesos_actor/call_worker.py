@@ -11,8 +11,8 @@ lazy from mesos_actor.features.calls.shell.worker import main
 if __name__ == "__main__":
     enter("mesos_actor.call_worker")
 
-    # The import below fails if an upgrade replaces the files meanwhile. The submitter then gives the calls to a new
-    # worker, but only if it can see that none has begun.
+    # The lazy import of `main` fails if an upgrade replaces the files meanwhile. The submitter then gives the calls to
+    # a new worker, but only if it can see that none has begun.
     create_begun_file(Path.cwd(), slots=0)
 
     main()

@@ -182,12 +182,29 @@ def _connection(context_name: str, **fields: Any) -> Connection:
 FileRole = Annotated[
     str, Option("--role", metavar="ROLE", help="The role to use if the file names no role. *: your default role.")
 ]
+FileVars = Annotated[
+    list[str] | None,
+    Option("--var", metavar="NAME=VALUE", help="The text for {{ var.NAME }} in a file; may be repeated."),
+]
 AsJson = Annotated[bool, Option("--json", help="Print JSON for programs instead of text.")]
 TaskName = Annotated[str, Argument(metavar="TASK", help="A task's id, an instance (web.0), or a job with one task.")]
 JobOrTask = Annotated[str, Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]
 OfJob = Annotated[str, Option("--job", metavar="JOB", help="The task's job, if that is unclear.")]
 OnlyJob = Annotated[str, Option("--job", metavar="JOB", help="Show only this job.")]
 Raw = Annotated[bool, Option("--raw", help="Pass the control characters of another user's task to the terminal.")]
+
+
+def parse_variables(texts: list[str] | None) -> dict[str, str]:
+    """Return the values of `--var` by their names. Raises InvalidInput."""
+    values: dict[str, str] = {}
+    for text in texts or ():
+        name, equals, value = text.partition("=")
+        if not (name and equals):
+            raise InvalidInput(f"--var {text}: write NAME=VALUE")
+        if name in values:
+            raise InvalidInput(f"--var {name}: is given twice; leave one out")
+        values[name] = value
+    return values
 
 
 def is_typed(context: Context, parameter: str) -> bool:

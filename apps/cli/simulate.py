@@ -10,7 +10,7 @@ from typing import Annotated
 from msgspec.structs import replace
 from typer import Argument, BadParameter, Option
 
-from mesos_actor.apps.cli.options import number_option, seconds_option
+from mesos_actor.apps.cli.options import FileVars, number_option, parse_variables, seconds_option
 from mesos_actor.apps.cli.output import note, write_file
 from mesos_actor.apps.cli.simulate_files import simulate_files
 from mesos_actor.protocol.errors import ConfigError
@@ -96,6 +96,7 @@ def sim(
         ),
     ] = None,
     task_time: Annotated[float, seconds_option("With files: how long each task of a batch runs.", 1)] = TASK_S,
+    var: FileVars = None,
 ) -> None:
     """Run simulated clusters with random faults, one for each seed.
 
@@ -122,11 +123,12 @@ def sim(
     if files:
         others = {"--check": check, "--shrink-time": shrink_time != LIMIT_S}
         _refuse_options(of_search | others, "with files")
-        simulate_files(files, _describe_hosts(hosts, resources, attributes or [""]), task_time, seeds, output)
+        machines = _describe_hosts(hosts, resources, attributes or [""])
+        simulate_files(files, parse_variables(var), machines, task_time, seeds, output)
         return
 
     of_hosts = {"--hosts": hosts != HOSTS, "--resources": resources != RESOURCES, "--attributes": bool(attributes)}
-    _refuse_options(of_hosts | {"--task-time": task_time != TASK_S}, "without job files")
+    _refuse_options(of_hosts | {"--task-time": task_time != TASK_S, "--var": bool(var)}, "without job files")
     if check:
         _refuse_options(of_search | of_shrinking, "with --check")
         _check_determinism(seeds)

@@ -3,7 +3,7 @@ each job.
 """
 
 import statistics
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +11,7 @@ from mesos_actor.apps.cli.output import Column, fail, print_rows
 from mesos_actor.features.job_client.file_kinds import FileKind, kind_of_file
 from mesos_actor.features.job_client.shell.sending.local_files import checked_batch
 from mesos_actor.features.job_client.shell.submitting.applying import read_source
+from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 from mesos_actor.features.job_client.shell.submitting.service_file import read_services
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.protocol.errors import InvalidInput
@@ -24,9 +25,13 @@ from mesos_actor.simulation.runs.story import tell_events
 from mesos_actor.simulation.runs.trial import Machine, Trial, broken_by
 
 
-def simulate_files(paths: Sequence[Path], machines: list[Machine], task_s: float, seeds: range, output: Path) -> None:
+def simulate_files(
+    paths: Sequence[Path], values: Mapping[str, str], machines: list[Machine], task_s: float, seeds: range, output: Path
+) -> None:
     """Print the report. Exits with 1 if a job cannot start, or the cluster breaks a promise. Raises InvalidInput."""
-    files = [file for path in paths for file in _read_jobs(path)]
+    variables = FileVariables(values)
+    files = [file for path in paths for file in _read_jobs(path, variables)]
+    variables.refuse_unused(" or ".join(map(str, paths)))
     names = [file["name"] for file in files]
     for name in names:
         if names.count(name) > 1:
@@ -55,8 +60,8 @@ def simulate_files(paths: Sequence[Path], machines: list[Machine], task_s: float
     _print_worst_day(calm, harms)
 
 
-def _read_jobs(path: Path) -> Iterator[dict[str, Any]]:
-    source = read_source(path)
+def _read_jobs(path: Path, variables: FileVariables) -> Iterator[dict[str, Any]]:
+    source = read_source(path, variables)
     with source.located():
         kind = kind_of_file(source.written)
     if kind is FileKind.SERVICE:

@@ -17,7 +17,7 @@ TASK_OPTION_GROUPS = {
     "Output and results": "stdout stderr output-file output-limit notify json",
     "When and where to start": "after start-at hold nice priority role constraint placement exclusive",
     "More about resources": "disk gpu-mem ports resource limit rlimit preemptible revocable revocable-cpus",
-    "Environment": "cwd user env-all no-env secret credential key",
+    "Environment": "cwd user env-all no-env secret credential key var",
     "Containers": "volume network publish entrypoint pull pull-secret read-only container-type no-reuse",
     "How tasks end": "idle-limit warn-before warn-signal requeues kill-grace stop-signal health-cmd parent",
     "Checkpoints": "checkpoint checkpoint-wait from-scratch",

@@ -14,7 +14,7 @@ from typer import Argument, BadParameter, Option
 from mesos_actor.apps.cli.events import Since, Until
 from mesos_actor.apps.cli.history import read_history
 from mesos_actor.apps.cli.operators.quota import quota_of_row
-from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, number_option
+from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, FileVars, number_option, parse_variables
 from mesos_actor.apps.cli.output import print_object, write_file
 from mesos_actor.apps.cli.views.what_if_view import headline, report_lines
 from mesos_actor.apps.daemon.config import read_master_settings
@@ -22,6 +22,7 @@ from mesos_actor.apps.terminal.cells import duration
 from mesos_actor.apps.terminal.style import Style
 from mesos_actor.features.history.shell.export import Columns, exporting
 from mesos_actor.features.job_client.shell.submitting.cluster_files import read_pool_file
+from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.teams.policy_text import parse_amounts, parse_limit_ms, parse_weight
 from mesos_actor.protocol.durations import duration_ms
@@ -106,6 +107,7 @@ def what_if(
     pool: Annotated[
         Repeated, Option(metavar="FILE", help="Add this pool; with `--hosts none`, use only the pool's hosts.")
     ] = None,
+    var: FileVars = None,
     boot_time: Annotated[str, Option(metavar="TIME", help="How long a pool's host takes to join. Default: 1m.")] = "",
     load: Annotated[
         float, Option(metavar="FACTOR", help="Multiply the rate at which jobs arrive by this factor.")
@@ -142,7 +144,7 @@ def what_if(
     settings = read_master_settings(_split_pairs("--set", setting), "--set")
 
     workload = _read_workload(file, first, cluster, since, until)
-    _change_hosts(workload, hosts or [], _read_pools(workload, pool or [], boot_time))
+    _change_hosts(workload, hosts or [], _read_pools(workload, pool or [], parse_variables(var), boot_time))
     _assign_roles(workload, role)
     if no_requests:
         workload.jobs = [replace(job, limit_s=0) for job in workload.jobs]
@@ -245,13 +247,17 @@ def _split_role_pairs(option: str, texts: Repeated, workload: Workload) -> dict[
     return pairs
 
 
-def _read_pools(workload: Workload, files: Sequence[str], boot_time: str) -> list[HostGroup]:
+def _read_pools(workload: Workload, files: Sequence[str], values: dict[str, str], boot_time: str) -> list[HostGroup]:
     if boot_time and not files:
         raise BadParameter("--boot-time is for the hosts of a pool; give --pool too")
+    if values and not files:
+        raise BadParameter("--var is for the file of a pool; give --pool too")
     if boot_time:
         workload.boot_s = duration_ms(boot_time, "--boot-time") / 1_000
 
-    pools = [read_pool_file(JobFile(Path(file))) for file in files]
+    variables = FileVariables(values)
+    pools = [read_pool_file(JobFile(Path(file), variables=variables)) for file in files]
+    variables.refuse_unused(" or ".join(files))
     if len({pool.name for pool in pools}) < len(pools):
         raise BadParameter("--pool: two pools have the same name; rename one")
     for pool in pools:

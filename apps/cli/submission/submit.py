@@ -7,7 +7,7 @@ from typing import Annotated
 from typer import Argument, BadParameter, Context, Option
 
 from mesos_actor.apps.cli.exit_status import Exit
-from mesos_actor.apps.cli.options import HAS_DASHES, SLOWEST_CLUSTER, AsJson, is_typed
+from mesos_actor.apps.cli.options import HAS_DASHES, SLOWEST_CLUSTER, AsJson, FileVars, is_typed, parse_variables
 from mesos_actor.apps.cli.output import print_applied, print_object
 from mesos_actor.apps.cli.submission.task_options import (
     FROM_INPUT,
@@ -35,6 +35,7 @@ from mesos_actor.features.job_client.shell.submitting.batches import (
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.connection import Connection
 lazy from mesos_actor.features.job_client.shell.finding.names import find_job
+lazy from mesos_actor.features.job_client.shell.submitting.file_variables import FileVariables
 lazy from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 lazy from mesos_actor.features.job_client.shell.submitting.reruns import draft_of_rerun
 lazy from mesos_actor.runtime.user_text import name_of, read_argument
@@ -52,7 +53,9 @@ def _draft_of_rerun(cluster: Connection, line: Context, given: GivenOptions, wor
     return draft_of_rerun(cluster, job, indexes, changes, passed_names(given))
 
 
-def _draft_of_file(cluster: Connection, line: Context, given: GivenOptions, name: str, *, is_rerun: bool) -> Draft:
+def _draft_of_file(
+    cluster: Connection, line: Context, given: GivenOptions, name: str, var: list[str] | None, *, is_rerun: bool
+) -> Draft:
     """Read a job file. Standard input may hold a list of commands instead."""
     if name != FROM_INPUT:
         refuse_task_options(line, given, is_rerun=is_rerun)
@@ -63,7 +66,10 @@ def _draft_of_file(cluster: Connection, line: Context, given: GivenOptions, name
             return _draft_of_options(partial(given, each=True), [ITEMS, *command_lines(text)])
         refuse_task_options(line, given, is_rerun=is_rerun)
 
-    return draft_of_source(cluster, JobFile(Path(name), text), given.keywords["role"], is_rerun=is_rerun)
+    variables = FileVariables(parse_variables(var))
+    source = JobFile(Path(name), text, variables)
+    variables.refuse_unused(source.name)
+    return draft_of_source(cluster, source, given.keywords["role"], is_rerun=is_rerun)
 
 
 @with_task_options
@@ -109,6 +115,7 @@ def submit(
         str, Option(metavar="TIME", help="The earliest start: 22:00, 2030-01-31T22:00, or in 2h.")
     ] = "",
     nice: Annotated[int | None, Option(metavar="N", help="Among your jobs, the lower value starts first.")] = None,
+    var: FileVars = None,
     as_json: AsJson = False,
     given: GivenOptions,
     cluster: Connection = SLOWEST_CLUSTER,
@@ -144,7 +151,9 @@ def submit(
     if by_options:
         draft = _draft_of_options(given, words)
     elif len(words) == 1:
-        draft = _draft_of_file(cluster, line, given, words[0], is_rerun=bool(again))
+        draft = _draft_of_file(cluster, line, given, words[0], var, is_rerun=bool(again))
+    if var and (draft is None or draft.by_options):
+        raise BadParameter("--var fills the {{ var.NAME }} of a job file; give the file, or leave it out")
 
     if again and draft and draft.by_options:
         draft = _checked_options(draft)

@@ -42,8 +42,8 @@ class JobFile:
             raise InvalidInput(self._unreadable(error, path.suffix)) from None
         check_nesting(self.written, self.name)
         with self.located():
-            if variables is not None and "var." in self._text:
-                self.written = variables.fill(self.written)
+            if "var." in self._text:
+                self.written = (variables or FileVariables({})).fill(self.written)
             #: The spec, not yet validated, with the local files that it names.
             self.data = with_local_files(self.written, ".")
 

@@ -32,6 +32,9 @@ LAUNCH = "MESOS_ACTOR_LAUNCH"
 has, or has had.
 """
 
+TIME_ZONE = "MESOS_ACTOR_TIME_ZONE"
+"""The variable with the IANA zone of a cron job. The agent sets `TZ` from it, unless the task has its own."""
+
 SANDBOX = "MESOS_SANDBOX"
 """The variable with the absolute path of the sandbox, which is also the working directory at start."""
 

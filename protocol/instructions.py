@@ -29,10 +29,12 @@ class JobInstruction(
 class Show(JobInstruction, frozen=True):
     """An instruction that asks for the state of a service, a cron job or a namespace. `brief` omits a service's settled
     instances. With `unless`, a service delays its answer for up to HOLD_S, as long as its state has that `digest`.
+    A cron job also tells which of `times_s` have finished.
     """
 
     brief: bool = False
     unless: str = ""
+    times_s: tuple[int, ...] = ()
 
 
 class Apply(JobInstruction, frozen=True):
@@ -123,6 +125,13 @@ class CancelBackfill(JobInstruction, frozen=True):
     """An instruction that ends the queued and the active runs of a cron job's backfills."""
 
 
+class GiveUp(JobInstruction, frozen=True):
+    """An instruction that releases a cron job from its queued, failed and missed times from `since_s` to `until_s`."""
+
+    since_s: int
+    until_s: int
+
+
 class Rerun(JobInstruction, frozen=True):
     """An instruction that has a cron job submit the next attempt of one of its runs, from its stored definition. It is
     no `Control`, because the sender chooses keys and checkpoints.
@@ -198,7 +207,7 @@ class Reopen(JobInstruction, frozen=True):
     attempt: int = 0
 
 
-_CronControl = Trigger | Backfill | CancelBackfill | Suspend | Resume
+_CronControl = Trigger | Backfill | CancelBackfill | GiveUp | Suspend | Resume
 Control = Show | Scale | Restart | Retry | Rollback | Remove | Cancel | Requeue | Update | _CronControl
 """The instructions that the right `kill` allows on another user's job. These start or stop only what the job's owner
 has specified.

@@ -11,6 +11,7 @@ from typing import Any, Literal, NamedTuple, overload
 lazy from pathlib import Path
 
 from mesos_actor.protocol.ids import OperationId
+lazy from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 lazy from mesos_actor.protocol.messages.clients import ChangeRequest
 lazy from mesos_actor.protocol.messages.scheduler import OperationResult
 lazy from mesos_actor.protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
@@ -55,6 +56,10 @@ class Connection(NamedTuple):
         if self.insecure and not os.environ.get("MESOS_ACTOR_INSECURE"):
             options["--insecure"] = ""
         return options
+
+    def patient(self) -> Connection:
+        """Return this connection for a long wait, which is to outlast a restart of the masters."""
+        return self._replace(failover_timeout_s=self.failover_timeout_s or FAILOVER_TIMEOUT_S)
 
     def _suggesting(self) -> contextlib.AbstractContextManager[None]:
         """Within the block, notices and errors suggest commands for this cluster."""

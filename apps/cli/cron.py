@@ -1,11 +1,11 @@
-"""Commands for cron jobs: cron apply|list|history|trigger|backfill|suspend|resume|remove."""
+"""Commands for cron jobs: cron apply|list|history|trigger|backfill|give-up|suspend|resume|remove."""
 
 from pathlib import Path
 from typing import Annotated
 
 from typer import Argument, Option
 
-from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Subcommands
+from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, FileVars, Subcommands
 from mesos_actor.apps.cli.output import Column, Row, fail, note, print_object, print_rows
 from mesos_actor.apps.terminal.listing import listing
 from mesos_actor.features.job_client.shell import jobs
@@ -20,11 +20,22 @@ from mesos_actor.protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 from mesos_actor.runtime.connection import Connection, new_id
 lazy from mesos_actor.apps.cli.submission.apply import apply_as
 lazy from mesos_actor.features.job_client.file_kinds import FileKind
-lazy from mesos_actor.features.job_client.shell.backfills import await_backfill, cancel_backfill, start_backfill
+lazy from mesos_actor.features.job_client.shell.backfills import (
+    await_backfill,
+    cancel_backfill,
+    describe_times,
+    read_owed,
+    start_backfill,
+)
+lazy from mesos_actor.features.job_client.shell.backfills import give_up as give_up_times
 lazy from mesos_actor.features.job_client.shell.submitting.applying import Options
+lazy from mesos_actor.features.jobs.cron import MAX_QUEUED_RUNS
 lazy from mesos_actor.protocol.rows.backfills import Backfill
 
 Name = Annotated[str, Argument(help="The cron job's name or number.")]
+Time = Annotated[str, Argument(help="One scheduled time, such as 2026-12-24T02:30, or a day.")]
+Since = Annotated[str, Option(metavar="TIME", help="The start of a period: a day, a time, or 30d ago.")]
+Until = Annotated[str, Option(metavar="TIME", help="The period's last day or time. Default: now.")]
 CRON_JOBS = (
     Column("CRON JOB", "name"),
     Column("STATE", "state"),
@@ -32,6 +43,7 @@ CRON_JOBS = (
     Column("ZONE", lambda row: row.get("time_zone", "")),
     Column("NEXT", lambda row: row.get("next", "")),
     Column("CURRENT RUNS", lambda row: _count_current_runs(row["runs"]) if "runs" in row else "?", right=True),
+    Column("OWED", lambda row: _count_owed(row) if "runs" in row else "?", right=True, optional=1),
     Column(
         "LAST",
         lambda row: next((run["outcome"] for run in reversed(row.get("runs", ())) if run["outcome"]), ""),
@@ -48,14 +60,17 @@ RUNS = (
     Column("OUTCOME", lambda row: row["outcome"] or ("queued" if row["queued"] else "none yet"), prose=True),
 )
 """The columns of `cron history`."""
-MAX_NAMED_TIMES = 5
-"""The most times that a message names."""
 
 
 def _count_current_runs(runs: list[Row]) -> str:
     queued = sum(run["queued"] for run in runs)
     started = sum(not run["outcome"] for run in runs) - queued
     return f"{started}, {queued} queued" if queued else str(started)
+
+
+def _count_owed(job: Row) -> str:
+    count = len(read_owed(job))
+    return f"{count:,}{'+' if job.get('owes_more') else ''}" if count else ""
 
 
 def _origin(run: Row) -> str:
@@ -67,6 +82,7 @@ def _origin(run: Row) -> str:
 def apply(
     file: Annotated[Path, Argument(help="The cron job, as TOML or JSON; - reads standard input.")],
     role: FileRole = "*",
+    var: FileVars = None,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Create a cron job, or change the future runs of the cron job with this name.
@@ -82,7 +98,7 @@ def apply(
       name = "build"
       command = ["python3", "/srv/report.py"]
     """
-    apply_as(FileKind.CRON_JOB, cluster, file, Options(role))
+    apply_as(FileKind.CRON_JOB, cluster, file, var, Options(role))
 
 
 @listing
@@ -100,6 +116,8 @@ def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) 
     """List the runs of a cron job, including skipped and missed ones. JOB is a number for wait, tasks and logs."""
     job = _instruct(name, instructions.Show(), cluster)
     print_rows(job["runs"], RUNS, as_json, f"no runs yet; next: {job['next'] or job['state']}")
+    if arrears := [owed["scheduled"] for owed in read_owed(job) if owed["state"] in ("failed", "missed")]:
+        note(f"{name} still owes {describe_times(arrears, is_complete=not job['owes_more'])}")
 
 
 def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
@@ -112,9 +130,9 @@ def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
 
 def backfill(
     name: Name,
-    time: Annotated[str, Argument(help="One scheduled time, such as 2026-12-24T02:30, or a day.")] = "",
-    since: Annotated[str, Option(metavar="TIME", help="The start of a period: a day, a time, or 30d ago.")] = "",
-    until: Annotated[str, Option(metavar="TIME", help="The period's last day or time. Default: now.")] = "",
+    time: Time = "",
+    since: Since = "",
+    until: Until = "",
     max_running: Annotated[int, Option(help="The most runs at once.")] = 1,
     again: Annotated[bool, Option("--again", help="Also run the times that have finished.")] = False,
     wait: Annotated[bool, Option("--wait", help="Wait for the runs; exit with 1 unless all finish.")] = False,
@@ -153,10 +171,7 @@ def backfill(
         print_object(times, as_json=True)
 
     if unfinished := times.get("unfinished"):
-        named = ", ".join(unfinished[:MAX_NAMED_TIMES]) + (", ..." if len(unfinished) > MAX_NAMED_TIMES else "")
-        fail(
-            f"{name}: {_count_times(len(unfinished))} did not finish: {named}; see: {command('cron', 'history', name)}"
-        )
+        fail(f"{name}: did not finish {describe_times(unfinished)}; see: {command('cron', 'history', name)}")
     if wait and not as_json:
         print(f"{name}: all times have finished")
 
@@ -178,6 +193,29 @@ def _print_backfill(name: str, times: Backfill, dry_run: bool) -> None:
 
 def _count_times(count: int) -> str:
     return f"{count:,} time{'' if count == 1 else 's'}"
+
+
+def give_up(
+    name: Name,
+    time: Time = "",
+    since: Since = "",
+    until: Until = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Do without times that are queued, have failed or were missed, so that the job no longer owes them.
+
+    A run that is under way goes on. `cron backfill` can still run these times later.
+
+    \b
+    Examples:
+      mesos-actor cron give-up report 2026-12-24
+      mesos-actor cron give-up report --since 30d
+    """
+    times = give_up_times(cluster, _id_of(cluster, name), at=time, since=since, until=until)
+    if not times:
+        print(f"{name}: gave up the times that were too many to list")
+        return
+    print(f"{name}: gave up {describe_times(times, is_complete=len(times) <= MAX_QUEUED_RUNS)}")
 
 
 def suspend(name: Name, cluster: Connection = CLUSTER) -> None:
@@ -215,6 +253,7 @@ cron = Subcommands(
     history,
     trigger,
     backfill,
+    give_up,
     suspend,
     resume,
     remove,

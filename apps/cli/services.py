@@ -8,10 +8,11 @@ from typing import Annotated
 from typer import Argument, Option
 lazy import tomli_w
 
-from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, OfJob, Subcommands, whole
+from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, FileVars, OfJob, Subcommands, whole
 from mesos_actor.apps.cli.output import Column, Row, note, print_rows, printable
 from mesos_actor.apps.terminal.cells import Quantity
 from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.answers import service_answer
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.submitting.rollouts import (
     WantedVersion,
@@ -73,6 +74,7 @@ def apply(
         bool, Option("--dry-run", help="Only show what would change, and which instances would be replaced.")
     ] = False,
     role: FileRole = "*",
+    var: FileVars = None,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a service, or update the service of this name instance by instance.
@@ -90,7 +92,7 @@ def apply(
       cpus = 0.5
       ports = 1
     """
-    apply_as(FileKind.SERVICE, cluster, file, Options(role, wait, dry_run))
+    apply_as(FileKind.SERVICE, cluster, file, var, Options(role, wait, dry_run))
 
 
 @listing
@@ -163,8 +165,9 @@ def scale(
 ) -> None:
     """Change the number of a service's instances. Running instances are not replaced."""
     job = the_service(cluster, name)
-    shown = instruct_service(cluster, job, instructions.Scale(instances))
-    print(printable(f"{job['name']}: {instances} wanted"), flush=True)
+    instruction = instructions.Scale(instances)
+    shown = instruct_service(cluster, job, instruction)
+    print(printable(service_answer(job["name"], instruction, shown)), flush=True)
     if wait:
         _await_change(cluster, shown)
 
@@ -245,7 +248,7 @@ def rollback(
 
 def _change(cluster: Connection, name: str, instruction: instructions.AnyInstruction, wait: bool) -> None:
     shown = instruct_service(cluster, the_service(cluster, name), instruction)
-    print(f"{name}: {instruction.verb()}, to run version {shown['version']}", flush=True)
+    print(service_answer(name, instruction, shown), flush=True)
     tell_if_scaled_to_zero(name, shown)
     if wait:
         _await_change(cluster, shown)
@@ -263,8 +266,8 @@ def remove(
     """End services and all their instances. Their volumes stay until `volume destroy`."""
     services = {name: the_service(cluster, name) for name in names}
     for name, found in services.items():
-        instruct_service(cluster, found, instructions.Remove())
-        print(f"{name}: being removed", flush=True)
+        shown = instruct_service(cluster, found, instructions.Remove())
+        print(service_answer(name, instructions.Remove(), shown), flush=True)
     for found in services.values() if wait else ():
         wait_until_removed(cluster, found)
 

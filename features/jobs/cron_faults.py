@@ -1,16 +1,19 @@
 """Finds what is wrong with a cron job, for `status` and `notify`.
 
-- A time that has failed or was missed is a fault until it is run again, or a later scheduled run has finished.
+- An owed time that has failed or was missed is a fault for as long as it is owed (cron_owed.py).
+- Any other such time is a fault until it is run again or given up, or a later scheduled run has finished.
 - A run is a fault while it holds back a time that is due more than an hour after its start.
 """
 
 from collections.abc import Iterator
 from itertools import islice
 
-from mesos_actor.features.jobs.cron_runs import Run, last_scheduled_success
+from mesos_actor.features.jobs.cron_owed import OwedTime, has_unlisted_arrears, is_for_schedule, list_arrears
+from mesos_actor.features.jobs.cron_runs import Run
+from mesos_actor.features.jobs.cron_times import times_within
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
-from mesos_actor.protocol.messages.jobs import Fault
-lazy from mesos_actor.features.jobs.cron import Cron
+from mesos_actor.protocol.messages.jobs import Fault, FaultKind
+lazy from mesos_actor.features.jobs.cron import MAX_QUEUED_RUNS, Cron
 
 MAX_OVERRUN_S = 3_600
 """A run that holds back a time which is due more than this after its start is a fault. So a nightly job is reported at
@@ -30,21 +33,56 @@ def cron_faults(cron: Cron, now_s: int) -> Iterator[Fault]:
         text = f"run {overdue.number} of {cron.schedule.text(overdue.scheduled_s)} has not ended"
         yield Fault("held-back", task_id=overdue.framework_id, text=text)
 
-    # A suspension silences the schedule, but not a backfill.
-    runs = [run for run in cron.runs.values() if run.backfill_limit or not cron.is_paused]
-    failed = _open_failures(cron, runs)
-    if cron.problem and runs:
-        yield Fault("run-failed", text=cron.problem[:MAX_ID_CHARS])
-    elif failed:
-        last = failed[-1]
-        text = f"run {last.number} of {cron.schedule.text(last.scheduled_s)} {last.outcome}"
-        period = _period(cron, failed) if all(run.backfill_limit for run in failed) else ()
-        yield Fault("run-failed", len(failed), last.framework_id, text[:MAX_ID_CHARS], period)
+    # A suspension silences the schedule, but not what the job owes.
+    arrears = list(list_arrears(cron))
+    others = [] if cron.is_paused else [run for run in cron.runs.values() if run.scheduled_s not in cron.arrears]
 
-    if missed := _open_misses(cron, runs, now_s):
-        last = missed[-1]
-        text = f"run {last.number} of {cron.schedule.text(last.scheduled_s)} was {last.outcome}"
-        yield Fault("given-up", len(missed), text=text[:MAX_ID_CHARS], period=_period(cron, missed))
+    if cron.problem and any(run.backfill_limit or not cron.is_paused for run in cron.active()):
+        yield Fault("run-failed", text=cron.problem[:MAX_ID_CHARS])
+    elif failed := [owed for owed in arrears if owed.state == "failed"]:
+        yield _of_arrears(cron, "run-failed", failed)
+    elif forgotten_s := cron.arrears.record.forgotten_until_s:
+        until = cron.schedule.text(forgotten_s)
+        text = f"too many times up to {until} have failed to list them; run them again, and then give that period up"
+        yield Fault("run-failed", text=text)
+    elif failures := _open_failures(cron, others):
+        yield Fault("run-failed", len(failures), failures[-1].framework_id, _describe(cron, failures[-1]))
+
+    if missed := [owed for owed in arrears if owed.state == "missed"]:
+        yield _of_arrears(cron, "given-up", missed)
+    elif misses := _open_misses(cron, others, now_s):
+        period_s = (min(run.scheduled_s for run in misses), max(run.until_s for run in misses))
+        period = tuple(map(cron.schedule.text, period_s))
+        yield Fault("given-up", len(misses), text=_describe(cron, misses[-1]), period=period)
+
+
+def _describe(cron: Cron, run: Run) -> str:
+    verb = "" if run.framework_id or run.has_failed else "was "
+    return f"run {run.number} of {cron.schedule.text(run.scheduled_s)} {verb}{run.outcome}"[:MAX_ID_CHARS]
+
+
+def _of_arrears(cron: Cron, kind: FaultKind, arrears: list[OwedTime]) -> Fault:
+    last = arrears[-1]
+    text = f"the run of {cron.schedule.text(last.time_s)} did not finish"
+    if last.run is not None:
+        text = _describe(cron, last.run)
+    if has_unlisted_arrears(cron):
+        text = f"more times are owed than can be listed; {text}"[:MAX_ID_CHARS]
+
+    batch_id = last.run.framework_id if last.run else ""
+    period_s = (arrears[0].time_s, _end_of_backfill_s(cron, arrears))
+    return Fault(kind, len(arrears), batch_id, text, tuple(map(cron.schedule.text, period_s)))
+
+
+def _end_of_backfill_s(cron: Cron, arrears: list[OwedTime]) -> int:
+    """Return the end of the longest backfill from the first of these times that runs only what is owed."""
+    end_s = arrears[0].time_s
+    for time_s in islice(times_within(cron.schedule, end_s, arrears[-1].time_s), MAX_QUEUED_RUNS):
+        if time_s in cron.arrears:
+            end_s = time_s
+        elif time_s not in cron.finished:
+            break
+    return end_s
 
 
 def _find_overdue_run(cron: Cron, now_s: int) -> Run | None:
@@ -57,40 +95,38 @@ def _find_overdue_run(cron: Cron, now_s: int) -> Run | None:
     return oldest if cron.schedule.next_s(started_s + MAX_OVERRUN_S) <= now_s else None
 
 
+def _last_success_s(cron: Cron) -> int:
+    """Return when the latest run was submitted that the schedule has started and that has finished; 0 if none has."""
+    finished = (run for run in cron.runs.values() if run.outcome == "finished" and not run.manual)
+    return max((run.submitted_s or run.scheduled_s for run in finished), default=0)
+
+
 def _open_failures(cron: Cron, runs: list[Run]) -> list[Run]:
     """A failure stays open while it is being repeated, so that a rerun that fails too is no new problem."""
-    success_s = last_scheduled_success(cron.runs.values())
+    success_s = _last_success_s(cron)
     finished = [run for run in cron.runs.values() if run.outcome == "finished"]
     last_finished = {run.scheduled_s: run.number for run in finished}
-    last_triggered = max((run.number for run in finished if _is_triggered(cron, run)), default=0)
+    last_triggered = max((run.number for run in finished if not is_for_schedule(cron, run)), default=0)
 
     by_time = {}
     for run in runs:
         if not run.has_failed or run.ended_s <= success_s or run.number < last_finished.get(run.scheduled_s, 0):
             continue
-        if run.number < last_triggered and _is_triggered(cron, run):
+        if run.number < last_triggered and not is_for_schedule(cron, run):
             continue  # neither was for a scheduled time
         if run.scheduled_s not in cron.finished:
             by_time[run.scheduled_s] = run
     return sorted(by_time.values(), key=lambda run: run.number)
 
 
-def _is_triggered(cron: Cron, run: Run) -> bool:
-    return run.manual and cron.schedule.next_s(run.scheduled_s - 1) != run.scheduled_s
-
-
 def _open_misses(cron: Cron, runs: list[Run], now_s: int) -> list[Run]:
-    success_s = last_scheduled_success(cron.runs.values())
+    if cron.spec.timing.overlap == "queue":
+        return []  # each missed time is owed, or has been given up
+    success_s = _last_success_s(cron)
     recent = (run for run in runs if run.is_missed and (run.ended_s > success_s or now_s - run.ended_s < MIN_MISSED_S))
     return [run for run in recent if not _is_made_up_for(cron, run)]
 
 
 def _is_made_up_for(cron: Cron, missed: Run) -> bool:
-    times_s = cron.times_s(missed.scheduled_s, missed.last_s or missed.scheduled_s)
+    times_s = times_within(cron.schedule, missed.scheduled_s, missed.until_s)
     return all(time_s in cron.finished for time_s in islice(times_s, MAX_COMPARED_TIMES))
-
-
-def _period(cron: Cron, runs: list[Run]) -> tuple[str, ...]:
-    first_s = min(run.scheduled_s for run in runs)
-    last_s = max(run.last_s or run.scheduled_s for run in runs)
-    return cron.schedule.text(first_s), cron.schedule.text(last_s)

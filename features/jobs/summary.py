@@ -11,6 +11,10 @@ lazy from mesos_actor.protocol.suggestions import command
 
 CRON_LABEL = "mesos-actor/cron"
 """The label of a batch that holds the id of the cron job whose run it is."""
+SCHEDULED_LABEL = "mesos-actor/scheduled"
+"""The label of a cron job's run that holds the time for which it runs, in ISO 8601."""
+RUN_LABEL = "mesos-actor/run"
+"""The label of a cron job's run that holds its number among the runs."""
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
 JOINED_LABEL = "mesos-actor/joined-streams"

@@ -21,6 +21,7 @@ from mesos_actor.isolation.cgroups.limits import MEM_MIN_BYTES, QUOTA_MIN_US
 from mesos_actor.isolation.network.host_address import find_cluster_address
 from mesos_actor.isolation.pipeline.command import CommandError, directory_of, launch_environment
 from mesos_actor.isolation.pipeline.paths import SANDBOX_INSIDE
+from mesos_actor.isolation.pipeline.time_zones import zone_in_image
 from mesos_actor.isolation.pipeline.volumes import hand_over, sandbox_owner
 from mesos_actor.isolation.privacy.plan import SECRETS_INSIDE, secret_mounts
 from mesos_actor.isolation.privacy.secret_files import SecretFiles
@@ -266,7 +267,8 @@ def create_parameters(
     ours = {environment.SECRETS: SECRETS_INSIDE} if launch.secrets else {}
     if spec.ports:
         ours[environment.PORTS] = ports_text(spec.ports)
-    env = launch_environment(launch, SANDBOX_INSIDE, {**extra, **ours})
+    zone = zone_in_image(command, has_file=lambda _: False)  # only the engine sees the image's files
+    env = launch_environment(launch, SANDBOX_INSIDE, {**extra, **ours}, zone)
     mounts = [_mount(volume) for volume in (Volume(sandbox, SANDBOX_INSIDE), *spec.volumes)]
     host: dict[str, Any] = {
         "NetworkMode": _NETWORKS[spec.network],

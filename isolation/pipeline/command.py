@@ -22,6 +22,7 @@ from mesos_actor.isolation.host_paths.home_states import FIRST_PERSON_ID
 from mesos_actor.isolation.host_paths.rights import Reader
 from mesos_actor.isolation.launcher.program import UMASK
 from mesos_actor.isolation.pipeline.submitters_shell import DEFAULT_LOCALE, as_at_home
+from mesos_actor.isolation.pipeline.time_zones import zone_on_host
 from mesos_actor.protocol import environment, passed_variables
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -121,7 +122,8 @@ def environment_of(
     """
     has_image = bool(launch.command.image)
     inherited = _inherited(None if has_image else owner_of(launch.command.user), has_image)
-    env = launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults})
+    zone = {} if has_image else zone_on_host(launch.command)
+    env = launch_environment(launch, sandbox, extra, {**inherited, **launch.default_env, **defaults, **zone})
     if not has_image:  # the agent's Python also runs inside tasks, for example as the worker of calls
         add_library_path(env)
     if shell := shell_of(launch):

@@ -4,10 +4,9 @@ import ctypes
 import re
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from importlib.util import find_spec
-from pathlib import Path
 
 from mesos_actor.isolation.launcher.limits import amount
+from mesos_actor.isolation.pipeline.time_zones import zone_files
 from mesos_actor.protocol.passed_variables import Shell, names_locale
 from mesos_actor.runtime import own_process
 
@@ -16,13 +15,12 @@ STUBS = "MESOS_STUBS"
 DEFAULT_LOCALE = "C.UTF-8"
 """The locale of a task that names none, or one that its host lacks."""
 _IS_LOCALE = re.compile(r"\w[\w.@-]{0,100}", re.ASCII).fullmatch
-_IS_ZONE = re.compile(r":?([A-Za-z]\w*(?:/[\w+-]{1,50}){0,3})", re.ASCII).fullmatch
 _LC_CTYPE_MASK = 1
 
 
 def as_at_home(env: Mapping[str, str], shell: Shell, directory: str) -> dict[str, str]:
     """Return the variables of a task that sees the copy of its workdir at `directory`."""
-    result = dict(env) | dict.fromkeys(missing_locales(env), DEFAULT_LOCALE) | _zone_files(env.get("TZ", ""))
+    result = dict(env) | dict.fromkeys(missing_locales(env), DEFAULT_LOCALE) | zone_files(env.get("TZ", ""))
     stubs = [result.pop(STUBS)] if STUBS in result else []
     folders = re.compile(rf"(?<![^\s:=,])(?:{'|'.join(map(re.escape, shell.folders)) or '(?!)'})(?![^\s:/,])")
 
@@ -50,17 +48,6 @@ def _has_locale(name: str) -> bool:
     if found:
         library.freelocale(ctypes.c_void_p(found))
     return bool(found)
-
-
-@lru_cache(100)
-def _zone_files(zone: str) -> dict[str, str]:
-    """The C library silently takes UTC for a zone that the host has no file for. The package tzdata has all."""
-    named = _IS_ZONE(zone)
-    package = find_spec("tzdata")
-    if named is None or package is None or Path("/usr/share/zoneinfo", named[1]).exists():
-        return {}
-    ours = Path(str(package.origin)).with_name("zoneinfo")
-    return {"TZDIR": str(ours)} if (ours / named[1]).exists() else {}
 
 
 def raised_limits(shell: Shell) -> dict[str, tuple[int, int]]:

@@ -36,7 +36,9 @@ from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.mounts import VolumeHomes
 from mesos_actor.features.jobs.batch.records import Leftover
 from mesos_actor.features.jobs.cron import Cursor
-from mesos_actor.features.jobs.cron_runs import FinishedRecord, Run
+from mesos_actor.features.jobs.cron_owed import Arrears
+from mesos_actor.features.jobs.cron_runs import Run
+from mesos_actor.features.jobs.cron_times import FinishedRecord
 from mesos_actor.features.jobs.hosting.condensed import CondensedLog
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.report.sums import TaskSums
@@ -134,6 +136,7 @@ JOBS = (
     Cursor,
     Run,
     FinishedRecord,
+    Arrears,
     ServiceInstance,
     Desired,
     Former,

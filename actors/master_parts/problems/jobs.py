@@ -380,7 +380,7 @@ def _of_cron_job(problem: partial[Problem], name: str, fault: Fault, number: str
     run = id_number(FrameworkId(fault.task_id)) if fault.task_id else 0
     text = sentence(fault.text)
     if fault.count > 1:
-        text += f" The same holds for {counted(fault.count - 1, 'earlier run')}."
+        text += f" The same holds for {counted(fault.count - 1, 'earlier time')}."
 
     backfill = ""
     if fault.period:
@@ -389,6 +389,7 @@ def _of_cron_job(problem: partial[Problem], name: str, fault: Fault, number: str
         times = [first] if first == last else ["--since", first, "--until", last]
         backfill = command("cron", "backfill", number, *times)
 
+    give_up = f"To do without, use `{command('cron', 'give-up', number, 'TIME')}`."
     if fault.kind == "held-back":
         kind = "cron-runs-skipped"
         title = f"A run of {name} holds the later runs back"
@@ -398,16 +399,16 @@ def _of_cron_job(problem: partial[Problem], name: str, fault: Fault, number: str
     elif fault.kind == "given-up":
         kind = "cron-run-missed"
         title = f"{name} has missed a scheduled time"
-        remedy = 'Run the missed times now. With overlap = "queue", every time gets its run.'
+        remedy = f"Run the missed times now. {give_up}"
         line = backfill
     else:
         kind = "cron-run-failed"
         title = f"A run of {name} did not finish"
-        if backfill and fault.count > 1:
-            remedy = "Correct the cause, and repeat the backfill. It leaves out the times that have finished."
+        if backfill and (fault.count > 1 or not run):
+            remedy = f"Correct the cause, and run these times again; those that have finished are left out. {give_up}"
             line = backfill
         elif run:
-            remedy = "Correct the cause, and rerun what has failed. The rerun is for the same time."
+            remedy = f"Correct the cause, and rerun what has failed. The rerun is for the same time. {give_up}"
             line = command("submit", "--again", run)
         else:
             remedy = "Correct the cause."

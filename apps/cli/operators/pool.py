@@ -10,7 +10,7 @@ from typing import Annotated
 from typer import Argument, Option
 lazy import tomli_w
 
-from mesos_actor.apps.cli.options import CLUSTER, AsJson, Subcommands
+from mesos_actor.apps.cli.options import CLUSTER, AsJson, FileVars, Subcommands
 from mesos_actor.apps.cli.output import Column, fail, note, print_object, print_rows, printable
 from mesos_actor.apps.cli.views.columns import resource_columns
 from mesos_actor.apps.terminal.cells import Quantity, duration
@@ -76,6 +76,7 @@ def demand(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
 def apply(
     file: Annotated[Path, Argument(help="The pool, as TOML or JSON; - reads standard input.")],
+    var: FileVars = None,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Define or change a pool. This also ends the pool's delay after failures. Running hosts keep their resources.
@@ -84,7 +85,7 @@ def apply(
 
     Example: mesos-actor pool apply spot.toml
     """
-    apply_as(FileKind.POOL, cluster, file, Options())
+    apply_as(FileKind.POOL, cluster, file, var, Options())
 
 
 def _find_pool(cluster: Connection, name: str) -> PoolRow:

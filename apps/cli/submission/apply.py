@@ -7,7 +7,7 @@ from typing import Annotated
 from typer import Argument, Option
 
 from mesos_actor.apps.cli.exit_status import Exit
-from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, FileRole
+from mesos_actor.apps.cli.options import SLOWEST_CLUSTER, AsJson, FileRole, FileVars, parse_variables
 from mesos_actor.apps.cli.output import fail, print_applied
 from mesos_actor.features.job_client.file_kinds import FileKind
 from mesos_actor.features.job_client.shell.submitting.applying import (
@@ -17,8 +17,8 @@ from mesos_actor.features.job_client.shell.submitting.applying import (
     deploy,
     read_deployment,
 )
-from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection
 
 
@@ -39,9 +39,7 @@ def apply(
         ),
     ] = False,
     dry_run: Annotated[bool, Option("--dry-run", help="Only show what would change.")] = False,
-    var: Annotated[
-        list[str] | None, Option(metavar="NAME=VALUE", help="The text for {{ var.NAME }} in the files. Repeatable.")
-    ] = None,
+    var: FileVars = None,
     prune: Annotated[
         bool,
         Option("--prune", help="Remove the services and cron jobs of --role that the folder lacks. Volumes stay."),
@@ -80,25 +78,16 @@ def apply(
         shell = "exec python3 -m http.server $PORT0"
         ports = 1
     """
-    deployment = read_deployment(file, _parse_variables(var or []))
+    deployment = read_deployment(file, parse_variables(var))
     _deploy(cluster, deployment, Options(role, wait, dry_run, force, prune), as_json=as_json)
 
 
-def apply_as(kind: FileKind, cluster: Connection, file: Path, options: Options) -> None:
+def apply_as(kind: FileKind, cluster: Connection, file: Path, var: list[str] | None, options: Options) -> None:
     """Do what `apply` does, for a command that takes only one kind of file."""
-    _deploy(cluster, Deployment([JobFile(file)], kind=kind), options, as_json=False)
-
-
-def _parse_variables(texts: list[str]) -> dict[str, str]:
-    values: dict[str, str] = {}
-    for text in texts:
-        name, equals, value = text.partition("=")
-        if not (name and equals):
-            raise InvalidInput(f"--var {text}: write NAME=VALUE")
-        if name in values:
-            raise InvalidInput(f"--var {name}: is given twice; leave one out")
-        values[name] = value
-    return values
+    if file.is_dir():
+        raise InvalidInput(f"{file} is a folder; deploy it with: {command('apply', str(file))}")
+    deployment = read_deployment(file, parse_variables(var))._replace(kind=kind)
+    _deploy(cluster, deployment, options, as_json=False)
 
 
 def _deploy(cluster: Connection, deployment: Deployment, options: Options, *, as_json: bool) -> None:

@@ -1,6 +1,7 @@
 """Evaluation of cron expressions in a time zone, by cronsim and zoneinfo. Not pure: zoneinfo reads the zone's file."""
 
 from datetime import datetime
+from functools import lru_cache
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 lazy from cronsim import CronSim, CronSimError
@@ -20,6 +21,8 @@ ALIASES = {
 """The cron expression that each alias, such as `@daily`, stands for."""
 MAX_EXPRESSION_CHARS = 500
 """The longest cron expression."""
+CACHED_TIMES = 16_384
+"""The most answers that a process keeps. A job that owes a thousand times goes through them for each report."""
 _FIX = f"write minute, hour, day of month, month and day of week, as in '30 2 * * MON-FRI', or {', '.join(ALIASES)}"
 _MONTHS = ("JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
 _DAYS = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
@@ -39,6 +42,13 @@ def _unwrap(field: str, names: tuple[str, ...], least: int) -> str:
         else:
             terms.append(term)
     return ",".join(terms)
+
+
+@lru_cache(CACHED_TIMES)
+def _next_s(expression: str, zone: ZoneInfo, after_s: int) -> int | None:
+    times_s = (int(time.timestamp()) for time in CronSim(expression, datetime.fromtimestamp(after_s, zone)))
+    # Within an hour that the clocks repeat, the first results can be from the hour's first pass.
+    return next((time_s for time_s in times_s if time_s > after_s), None)
 
 
 class CronSchedule:
@@ -65,13 +75,12 @@ class CronSchedule:
     def next_s(self, after_s: int) -> int:
         """Return the first time after `after_s`. Raises InvalidInput if there is none."""
         try:
-            for time in CronSim(self._unwrapped, datetime.fromtimestamp(after_s, self._zone)):
-                # Within an hour that the clocks repeat, the first results can be from the hour's first pass.
-                if time.timestamp() > after_s:
-                    return int(time.timestamp())
+            time_s = _next_s(self._unwrapped, self._zone, after_s)
         except (CronSimError, ValueError) as error:
             raise InvalidInput(f"schedule: {shown(self._expression)}: {error}; {_FIX}") from None
-        raise InvalidInput(f"schedule: {shown(self._expression)} matches no date; change its days or months")
+        if time_s is None:
+            raise InvalidInput(f"schedule: {shown(self._expression)} matches no date; change its days or months")
+        return time_s
 
     def text(self, time_s: int) -> str:
         """Return the time in ISO 8601, with the zone's offset."""

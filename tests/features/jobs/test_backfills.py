@@ -10,9 +10,9 @@ import pytest
 
 from mesos_actor.features.job_client.shell import backfills
 from mesos_actor.features.job_client.shell.backfills import span_s
-from mesos_actor.features.jobs import cron_runs
+from mesos_actor.features.jobs import cron_times
 from mesos_actor.features.jobs.cron import MAX_QUEUED_RUNS
-from mesos_actor.features.jobs.cron_runs import FinishedRecord, FinishedTimes
+from mesos_actor.features.jobs.cron_times import FinishedRecord, TimeSet
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import CronTiming
 from mesos_actor.protocol.errors import InvalidInput
@@ -190,8 +190,8 @@ def test_a_file_without_a_zone_keeps_the_stored_zone() -> None:
 def test_finished_times_are_exact_across_a_new_schedule_until_they_are_too_scattered(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(cron_runs, "MAX_PERIODS", 3)
-    finished = FinishedTimes(FinishedRecord(), CronSchedule)
+    monkeypatch.setattr(cron_times, "MAX_PERIODS", 3)
+    finished = TimeSet(FinishedRecord(), CronSchedule)
     daily = CronTiming(schedule="@daily")
     for day in (1, 3, 5, 2, 4):
         finished.add(day * DAY_S, daily)
@@ -199,7 +199,7 @@ def test_finished_times_are_exact_across_a_new_schedule_until_they_are_too_scatt
     assert finished.record.schedules[0].periods_s == [(DAY_S, 5 * DAY_S)]
 
     finished.add(DAY_S + 3_600, CronTiming(schedule="@hourly"))
-    finished.discard(3 * DAY_S)
+    finished.discard(3 * DAY_S, 3 * DAY_S)
     hours = [hour for hour in range(200) if hour * 3_600 in finished]
     assert hours == [24, 25, 48, 96, 120]
     assert finished.record.forgotten_until_s == 0

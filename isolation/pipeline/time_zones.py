@@ -1,0 +1,52 @@
+"""Puts a task into a time zone. The C library silently takes UTC for a zone that it has no file for."""
+
+import re
+from collections.abc import Callable
+from functools import lru_cache
+from importlib.util import find_spec
+from pathlib import Path
+
+from mesos_actor.protocol.environment import TIME_ZONE
+from mesos_actor.protocol.messages.values import Command
+
+ZONE_FILES = "/usr/share/zoneinfo"
+"""Where the C library looks for a zone's file."""
+_IS_ZONE = re.compile(r":?([A-Za-z][\w+-]*(?:/[\w+-]{1,50}){0,3})", re.ASCII).fullmatch
+
+
+def zone_on_host(command: Command) -> dict[str, str]:
+    """Return the variables that put a task without an image into the zone that its job asks for."""
+    zone = command.env.get(TIME_ZONE)
+    return {"TZ": zone, **zone_files(zone)} if zone else {}
+
+
+def zone_in_image(command: Command, has_file: Callable[[str], bool]) -> dict[str, str]:
+    """Like `zone_on_host`, for an image. One that lacks the zone's file gets the zone's present rule."""
+    zone = command.env.get(TIME_ZONE, "")
+    packaged = _find_packaged(zone)
+    if packaged is None or has_file(f"{ZONE_FILES}/{zone}"):
+        return {"TZ": zone} if zone else {}
+
+    # The last line of a zone's file is that rule, as a value for TZ (RFC 8536).
+    rule = packaged[1].read_bytes().rstrip(b"\n").rpartition(b"\n")[2]
+    return {"TZ": rule.decode("ascii")}
+
+
+@lru_cache(100)
+def zone_files(zone: str) -> dict[str, str]:
+    """Return the variable with which the C library finds a zone that this host has no file for."""
+    packaged = _find_packaged(zone)
+    if packaged is None:
+        return {}
+    folder, file = packaged
+    return {} if Path(ZONE_FILES, file.relative_to(folder)).exists() else {"TZDIR": str(folder)}
+
+
+def _find_packaged(zone: str) -> tuple[Path, Path] | None:
+    """Return the folder of the package tzdata, which has all zones, and this zone's file in it."""
+    named = _IS_ZONE(zone)
+    package = find_spec("tzdata") if named else None
+    if named is None or package is None:
+        return None
+    folder = Path(str(package.origin)).with_name("zoneinfo")
+    return (folder, folder / named[1]) if (folder / named[1]).is_file() else None

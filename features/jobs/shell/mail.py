@@ -18,6 +18,7 @@ from mesos_actor.protocol.messages.jobs import ReportMail, SendNotice
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.ports import BasePort, Outlet
 from mesos_actor.protocol.senders import Sender, may_send
+from mesos_actor.protocol.suggestions import command
 from mesos_actor.protocol.task_state import state_of_outcome
 from mesos_actor.runtime.system.operator_programs import read_end, run_operator_program
 from mesos_actor.runtime.system.threads import Threads
@@ -38,13 +39,13 @@ def run_mail_program(program: str, letter: Letter) -> Failure | None:
     """Run `PROGRAM -s SUBJECT RECIPIENTS` with the body as its input. Returns why that has failed, if it has."""
     # Nothing of the master's own environment is passed on but what finds programs and their settings.
     env = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ} | letter.variables
-    command = [program, "-s", letter.subject, letter.recipients]
+    argv = [program, "-s", letter.subject, letter.recipients]
     body = letter.body.encode(errors="replace")
     try:
         # Some mailers deliver in the background, where a closed pipe would kill them.
         with tempfile.TemporaryFile() as output:
             end = run_operator_program(
-                command, timeout_s=TIMEOUT_S, env=env, stdin=body, stdout=output, may_leave_processes=True
+                argv, timeout_s=TIMEOUT_S, env=env, stdin=body, stdout=output, may_leave_processes=True
             )
             words = " ".join(_one_line(read_end(output)).split())
     except (OSError, ValueError) as error:
@@ -64,17 +65,21 @@ def compose_mail(notice: SendNotice) -> Letter:
     """Return the mail for a notice."""
     number = id_number(notice.framework_id)
     facts = {"NAME": notice.name, "NUMBER": str(number), "OWNER": notice.owner}
+    see_more = ["For more, see:", f"$ {command('show', number)}"]
     problem = notice.problem
     if problem is None:
         news: str = state_of_outcome(notice.outcome)
         facts |= {"STATE": news, "OUTCOME": notice.outcome}
+        lines = [f"The job {notice.name} ({number}) has ended: {notice.outcome or news}", "", *see_more]
     else:
         news = f"resolved: {problem.title}" if problem.is_over else problem.title
         facts |= {"STATE": "resolved" if problem.is_over else "problem", "OUTCOME": problem.title}
         facts["PROBLEM"] = problem.kind
+        lines = problem.text.split("\n")
+        if problem.is_over:
+            lines = [f"This problem of {notice.name} ({number}) is over: {problem.title}", "", *see_more]
 
-    # A problem quotes users' text, and `mail` takes a line that begins with a tilde for a command.
-    lines = problem.text.split("\n") if problem and problem.text else []
+    # A mail quotes users' text, and `mail` takes a line that begins with a tilde for a command.
     body = "".join(f"{_one_line(line).lstrip('~')}\n" for line in lines)
     variables = {f"MESOS_ACTOR_JOB_{name}": _one_line(value) for name, value in facts.items()}
     subject = _one_line(f"Job {number} ({notice.name}) of {notice.owner}: {news}")

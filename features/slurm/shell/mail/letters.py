@@ -1,4 +1,4 @@
-"""Writes the mails that Slurm would give its MailProg: a subject and variables, with an empty body."""
+"""Writes the mails that Slurm would give its MailProg: a subject and variables. Unlike Slurm's, they have a body."""
 
 import json
 import signal
@@ -16,6 +16,7 @@ from mesos_actor.features.slurm.listing import SlurmJobRow
 from mesos_actor.features.slurm.mail import JOB_TIMEOUT_S, Mail, mails_due
 from mesos_actor.features.slurm.shell import formats
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.suggestions import command
 
 MAX_MAILS = 1_000
 """The most mails for one change of one job, so that a large array does not hold up the mail of others."""
@@ -86,7 +87,9 @@ def _write_letters(before: SlurmJobRow, after: SlurmJobRow) -> Iterator[Letter]:
 
     due = mails_due(before, after)
     for mail in islice(due, MAX_MAILS):
-        yield Letter(after.owner, after.number, recipients, formats.text_of(subject_of(mail)), "", _variables(mail))
+        subject = formats.text_of(subject_of(mail))
+        body = f"{subject}\n\nFor more, see:\n$ {command('show', after.number)}\n"
+        yield Letter(after.owner, after.number, recipients, subject, body, _variables(mail))
 
     if next(due, None):
         raise ValueError(f"only {MAX_MAILS} of its mails were sent")

@@ -108,3 +108,28 @@ def test_a_crash_loop_is_one_problem_and_a_job_without_notify_gets_no_notice(sim
     sim.run(300)
 
     assert inbox.subjects() == ["Job 0 (api) of ann: api keeps failing"]
+
+
+@pytest.mark.parametrize(("command", "cause"), [(["false"], "exited with status 1"), (["true"], "finished")])
+def test_the_mail_of_an_end_has_the_outcome_and_the_command_that_shows_more(sim, inbox, command, cause):
+    submit(sim, "batch", {"name": "fit", "notify": "ann", "task": [{"name": "t", "command": command}]})
+    sim.run(10)
+
+    ((_, body),) = inbox.mails
+    assert cause in body
+    assert body.endswith("$ mesos-actor show 0\n")
+
+
+def test_a_failed_time_of_a_queue_is_mailed_although_the_next_finishes_at_once(sim, inbox):
+    keys = spec(overlap="queue", notify="ann", task=[{"name": "t", "command": ["false"]}])
+    job = submit(sim, "cron", keys)
+    sim.until(sim.ledger, within_s=100)
+    sim.run(3)
+    instruct(sim, job, "apply", spec=keys | spec(0))
+    outage(sim, 130)
+    sim.run(200)
+
+    ((subject, body),) = inbox.mails
+    assert subject.endswith("A run of c did not finish")
+    assert instruct(sim, job)["owed"][0]["scheduled"] in body
+    assert "exited with status 1" in body

@@ -5,7 +5,7 @@ because programs inside running tasks, such as `scancel`, still send it after an
 """
 
 import json
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -13,6 +13,9 @@ from mesos_actor.protocol.errors import InvalidInput
 
 HOLD_S = 2.0
 """The longest time for which a service delays its answer to a `Show` with `unless`."""
+MAX_SOURCE_CHARS = 500
+"""The longest name of a job's folder or file."""
+_SourceText = Annotated[str, msgspec.Meta(max_length=MAX_SOURCE_CHARS)]
 
 
 class JobInstruction(
@@ -37,10 +40,32 @@ class Show(JobInstruction, frozen=True):
     times_s: tuple[int, ...] = ()
 
 
+class Source(msgspec.Struct, frozen=True):
+    """The job file that has made a service or a cron job."""
+
+    folder: _SourceText
+    file: _SourceText
+
+
+class Guard(msgspec.Struct, frozen=True):
+    """The condition of a change: the job still has the stamp that the plan has `seen`. The job then gets `stamp`."""
+
+    seen: _SourceText
+    stamp: _SourceText
+    source: Source | None = None
+
+
 class Apply(JobInstruction, frozen=True):
     """An instruction that gives a service or a cron job a new job file."""
 
     spec: dict[str, Any]
+    guard: Guard | None = None
+
+
+class Claim(JobInstruction, frozen=True):
+    """An instruction that only gives a service or a cron job a new stamp, so that earlier deployments stop."""
+
+    guard: Guard
 
 
 class Plan(JobInstruction, frozen=True):
@@ -103,6 +128,10 @@ class Resume(JobInstruction, frozen=True):
 
 class Remove(JobInstruction, frozen=True):
     """An instruction that ends a service."""
+
+
+class CheckRights(JobInstruction, frozen=True):
+    """An instruction without any effect. The master refuses it to whoever may not stop the service or cron job."""
 
 
 class Trigger(JobInstruction, frozen=True):
@@ -208,11 +237,13 @@ class Reopen(JobInstruction, frozen=True):
 
 
 _CronControl = Trigger | Backfill | CancelBackfill | GiveUp | Suspend | Resume
-Control = Show | Scale | Restart | Retry | Rollback | Remove | Cancel | Requeue | Update | _CronControl
+_ServiceControl = Scale | Restart | Retry | Rollback | Remove
+Control = Show | CheckRights | _ServiceControl | Cancel | Requeue | Update | _CronControl
 """The instructions that the right `kill` allows on another user's job. These start or stop only what the job's owner
 has specified.
 """
-AnyInstruction = Control | Rerun | AdoptRerun | Apply | Plan | History | Retire | Promote | Pause | Describe | Reopen
+_Deployment = Apply | Claim | Plan | History | Retire | Promote | Pause
+AnyInstruction = Control | _Deployment | Rerun | AdoptRerun | Describe | Reopen
 
 
 def encode(instruction: msgspec.Struct) -> bytes:

@@ -475,7 +475,10 @@ class Frameworks(TermPart):
     def on_teardown(self, ctx: Context, sender: Address, message: Teardown) -> None:
         framework = self.cluster.frameworks.get(message.framework_id)
         itself = framework is not None and framework.connected and framework.address == sender
-        owns = framework is not None and self.cluster.access.may(ctx.principal, "kill", framework.info)
+        access = self.cluster.access
+        owns = framework is not None and (
+            access.may(ctx.principal, "kill", framework.info) or framework.is_left_to(ctx.principal, access)
+        )
         request = request_of(ctx, sender, message)
         if owns or framework is None:
             if framework is not None and not itself:

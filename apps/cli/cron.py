@@ -253,7 +253,7 @@ cron = Subcommands(
     history,
     trigger,
     backfill,
-    give_up,
+    ("give-up", give_up),
     suspend,
     resume,
     remove,

@@ -215,9 +215,13 @@ def is_typed(context: Context, parameter: str) -> bool:
 
 class Subcommands:
     """A group of commands under one word, such as `service`. Each is called by its function's name up to the first
-    underscore: `list_jobs` is `list`. `alone` is the group's help, or the command that the word is by itself.
+    underscore: `list_jobs` is `list`. One of two words is given with its name. `alone` is the group's help, or the
+    command that the word is by itself.
     """
 
-    def __init__(self, alone: str | Command, *commands: Command) -> None:
+    def __init__(self, alone: str | Command, *commands: Command | tuple[str, Command]) -> None:
         self.alone = alone
-        self.commands = {command.__name__.partition("_")[0]: command for command in commands}
+        self.commands = dict(
+            command if isinstance(command, tuple) else (command.__name__.partition("_")[0], command)
+            for command in commands
+        )

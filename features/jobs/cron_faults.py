@@ -42,8 +42,8 @@ def cron_faults(cron: Cron, now_s: int) -> Iterator[Fault]:
     elif failed := [owed for owed in arrears if owed.state == "failed"]:
         yield _of_arrears(cron, "run-failed", failed)
     elif forgotten_s := cron.arrears.record.forgotten_until_s:
-        until = cron.schedule.text(forgotten_s)
-        text = f"too many times up to {until} have failed to list them; run them again, and then give that period up"
+        period = f"from {cron.schedule.text(cron.arrears.forgotten_since_s)} to {cron.schedule.text(forgotten_s)}"
+        text = f"too many times {period} have failed to list them; run them again, and then give that period up"
         yield Fault("run-failed", text=text)
     elif failures := _open_failures(cron, others):
         yield Fault("run-failed", len(failures), failures[-1].framework_id, _describe(cron, failures[-1]))

@@ -27,6 +27,7 @@ class Arrears(msgspec.Struct):
     times: FinishedRecord = msgspec.field(default_factory=FinishedRecord)
     counted_until_s: int = 0
     """Runs that have ended after this time have done so under release 0.8, which keeps no such record."""
+    forgotten_since_s: int = 0
 
 
 class OwedTime(NamedTuple):

@@ -37,6 +37,8 @@ class TimeSet:
 
     def __init__(self, record: FinishedRecord, make_schedule: MakeSchedule) -> None:
         self.record = record
+        #: The first of the times that it has forgotten.
+        self.forgotten_since_s = 0
         self._make_schedule = make_schedule
 
     def __contains__(self, time_s: int) -> bool:
@@ -104,6 +106,11 @@ class TimeSet:
                 periods_s[start:end] = [(first_s, last_s) for first_s, last_s in (before, after) if first_s <= last_s]
         self._trim()
 
+    def discard_forgotten(self, since_s: int, until_s: int) -> None:
+        """Take out the forgotten times, if the period has them all."""
+        if since_s <= self.forgotten_since_s and self.record.forgotten_until_s <= until_s:
+            self.forgotten_since_s = self.record.forgotten_until_s = 0
+
     def _schedule_of(self, known: FinishedPeriods) -> Schedule:
         return self._make_schedule(known.schedule, known.time_zone)
 
@@ -111,7 +118,8 @@ class TimeSet:
         record = self.record
         while sum(len(known.periods_s) for known in record.schedules) > MAX_PERIODS:
             oldest = min(known.periods_s for known in record.schedules if known.periods_s)
-            _, last_s = oldest.pop(0)
+            first_s, last_s = oldest.pop(0)
+            self.forgotten_since_s = min(self.forgotten_since_s or first_s, first_s)
             record.forgotten_until_s = max(record.forgotten_until_s, last_s)
         record.schedules = [known for known in record.schedules if known.periods_s]
 

@@ -23,6 +23,7 @@ def show_cron_job(cron: Cron) -> dict[str, Any]:
         **{key: getattr(cron.spec.batch, key) for key in ("name", "role", "priority", "preemptible", "notify")},
         **msgspec.to_builtins(cron.spec.timing),
         "framework_id": cron.framework_id,
+        "stamp": cron.deployed.stamp,
         "state": state,
         "next": next_run,
         "problem": cron.problem,

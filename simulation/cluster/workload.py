@@ -485,6 +485,8 @@ class KeepSchedule(Step, frozen=True):
         backfill_limit: The backfill's `--max-running`.
         backfill_again: Whether the repetition has `--again`.
         cancel_backfill_us: When the user cancels the backfill. None: never.
+        spoil_us: From when on the user cancels an active run, once, and then keeps asking `status`. None: never.
+        gives_up: Whether the user later gives that run's time up.
     """
 
     name: str
@@ -502,6 +504,8 @@ class KeepSchedule(Step, frozen=True):
     backfill_limit: int = 1
     backfill_again: bool = False
     cancel_backfill_us: int | None = None
+    spoil_us: int | None = None
+    gives_up: bool = False
 
 
 class MakeCalls(Step, frozen=True):

@@ -35,6 +35,8 @@ REBOOT_SHARE = 0.12
 """The probability of an orderly reboot of the permanent hosts."""
 CLIENT_SHARE = 0.15
 """The probability that a service with a port gets a client service."""
+RIVAL_SHARE = 0.2
+"""The probability that the change of a service or a cron job meets another deployment."""
 SICKNESS_SHARE = 0.15
 """The share of the days on which a host fails its health check."""
 SHORT_RETENTION_SHARE = 0.25
@@ -264,13 +266,27 @@ def draw_requests(dice: Dice, jobs: list[RunJob], start_us: int) -> Iterator[Any
         name = step.file["name"]
         from_s = step.at_us / SECOND_US + 5
         for request in _REQUESTS[step.kind](dice, step.file, start_us // SECOND_US):
-            yield OrderJob(draw_time_us(dice, from_s, from_s + BUSY_S + 30), name, request)
+            yield from _as_deployed(OrderJob(draw_time_us(dice, from_s, from_s + BUSY_S + 30), name, request))
         if step.file.get("hold") and dice.rng.random() < 0.8:
             yield OrderJob(draw_time_us(dice, from_s, from_s + 50), name, instructions.Update(hold=False))
         if dice.has("orders", 0.12):
             yield workload.CancelJob(draw_time_us(dice, from_s, from_s + 50), name)
         if dice.rng.random() < (0.35 if step.kind == "service" else 0.04):
             yield workload.CrashTask(draw_time_us(dice, from_s + 10, from_s + 70), name)
+
+
+def _as_deployed(order: OrderJob) -> Iterator[OrderJob]:
+    """Give some changes a rival deployment whose plan has seen the same version. A generator of their own leaves the
+    rest of a seed as it is."""
+    rng = random.Random(f"rivals {order.at_us}")
+    if not isinstance(order.order, instructions.Apply) or rng.random() >= RIVAL_SHARE:
+        yield order
+        return
+
+    guarded = instructions.Apply(order.order.spec, instructions.Guard("", f"apply-{order.at_us}"))
+    claim = instructions.Claim(instructions.Guard("", f"claim-{order.at_us}"))
+    yield OrderJob(order.at_us, order.job, guarded)
+    yield OrderJob(max(0, order.at_us + rng.randrange(-2 * SECOND_US, 20 * SECOND_US)), order.job, claim)
 
 
 def _requests_for_batch(dice: Dice, _file: job_files.File, start_s: int) -> Iterator[instructions.AnyInstruction]:

@@ -122,7 +122,15 @@ def _use_cron(rng: random.Random) -> Iterator[AnyStep]:
             suspended_us=rng.choice(((), (suspend_us, suspend_us + draw_us(rng, 20, 90)))),
             rerun_us=rng.choice((None, draw_us(rng, 60, 200))),
         )
-        yield _with_waiting_runs(step)
+        yield _with_failed_time(_with_waiting_runs(step))
+
+
+def _with_failed_time(step: workload.KeepSchedule) -> workload.KeepSchedule:
+    """Let a run fail in some of the cron jobs that owe their times."""
+    rng = random.Random(f"owed {step.at_us}")
+    if (step.overlap == "queue" or step.backfill_us) and rng.random() < 0.6:
+        return replace(step, spoil_us=draw_us(rng, 0, 90), gives_up=rng.random() < 0.5)
+    return step
 
 
 def _with_waiting_runs(step: workload.KeepSchedule) -> workload.KeepSchedule:

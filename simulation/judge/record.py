@@ -397,16 +397,28 @@ class JobTrace(msgspec.Struct, kw_only=True, eq=False):
         return min((request.sent_s for request in self.requests if request.verb in verbs), default=NEVER)
 
 
-class BackfillRequest(Request, kw_only=True, eq=False):
-    """A request that a cron job run the past times of a period."""
+class PeriodRequest(Request, kw_only=True, eq=False):
+    """A request about a cron job's past times of a period."""
 
     since_s: float
     until_s: float
-    max_running: int
-    again: bool
 
     def covers(self, time_s: float) -> bool:
         return self.since_s <= time_s <= self.until_s
+
+
+class BackfillRequest(PeriodRequest, kw_only=True, eq=False):
+    """A request that a cron job run the past times of a period."""
+
+    max_running: int
+    again: bool
+
+
+class GuardedChange(Request, kw_only=True, eq=False):
+    """A deployment's request to change or claim a job, if the job still has the stamp `seen`."""
+
+    job_id: str
+    seen: str
 
 
 class CronJob(msgspec.Struct, kw_only=True, eq=False):
@@ -424,6 +436,9 @@ class CronJob(msgspec.Struct, kw_only=True, eq=False):
     is_triggered: bool = False
     backfills: list[BackfillRequest] = []
     backfill_cancellations: list[Request] = []
+    give_ups: list[PeriodRequest] = []
+    removed_s: float = NEVER
+    """When somebody first asked to remove it."""
 
 
 class Guest(msgspec.Struct, kw_only=True, eq=False):
@@ -497,6 +512,7 @@ class Record(msgspec.Struct, kw_only=True):
     pools: list[PoolRequest] = []
     rentals: list[Rental] = []
     answers: list[StatusAnswer] = []
+    guarded_changes: list[GuardedChange] = []
     restores: list[Restore] = []
     reserved_hosts: set[str] = set()
     """The hosts on which an operator has reserved resources."""

@@ -4,10 +4,12 @@ from mesos_actor.simulation.judge.backfills import check_backfills
 from mesos_actor.simulation.judge.batches import check_batches
 from mesos_actor.simulation.judge.bounds import check_bounds
 from mesos_actor.simulation.judge.checkpoints import check_checkpoints
+from mesos_actor.simulation.judge.deployments import check_deployments
 from mesos_actor.simulation.judge.facts import Facts
 from mesos_actor.simulation.judge.handed import check_handed_files
 from mesos_actor.simulation.judge.kills import check_kills
 from mesos_actor.simulation.judge.moves import check_moves
+from mesos_actor.simulation.judge.owed_times import check_owed_times
 from mesos_actor.simulation.judge.pools import check_pools
 from mesos_actor.simulation.judge.promises import Breach
 from mesos_actor.simulation.judge.pulls import check_pulls
@@ -32,11 +34,13 @@ CHECKS = (
     check_sweeps,
     check_schedules,
     check_backfills,
+    check_owed_times,
     check_pulls,
     check_results,
     check_returns,
     check_services,
     check_updates,
+    check_deployments,
     check_stores,
     check_kills,
     check_stops,

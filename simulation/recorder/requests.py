@@ -48,10 +48,12 @@ from mesos_actor.simulation.judge.record import (
     BackfillRequest,
     Cordon,
     CronJob,
+    GuardedChange,
     Host,
     JobRequest,
     JobTrace,
     MoveRequest,
+    PeriodRequest,
     PoolRequest,
     Problem,
     QuotaRequest,
@@ -76,6 +78,12 @@ REQUESTS = (
     *(ApplyTeams, ReleaseRestored, PutSecret, RemoveSecret),
 )
 """The classes of the request messages that are recorded."""
+
+
+_WITHOUT_EFFECT = (
+    instructions.Show | instructions.Plan | instructions.History | instructions.Claim | instructions.CheckRights
+)
+"""The instructions that change nothing about a job's tasks."""
 
 
 class _Operation(NamedTuple):
@@ -317,6 +325,15 @@ class Requests:
         elif isinstance(request, instructions.CancelBackfill):
             cron.backfill_cancellations.append(Request(sent_s=self._sim.now_s))
             operation.requests.append(cron.backfill_cancellations[-1])
+        elif isinstance(request, instructions.GiveUp):
+            epoch_s = self._record.epoch_s
+            given_up = PeriodRequest(
+                sent_s=self._sim.now_s, since_s=request.since_s - epoch_s, until_s=request.until_s - epoch_s
+            )
+            cron.give_ups.append(given_up)
+            operation.requests.append(given_up)
+        elif isinstance(request, instructions.Remove):
+            cron.removed_s = min(cron.removed_s, self._sim.now_s)
 
         ends_times = isinstance(request, instructions.Suspend | instructions.Remove)
         if isinstance(request, instructions.Apply):
@@ -349,6 +366,8 @@ class Requests:
         self, host: str, message: Instruct | Teardown | KillByOperator, operation: _Operation
     ) -> None:
         self.look()
+        if isinstance(message, Instruct):
+            self._note_guard(message, operation)
         for cron in self._record.cron_jobs:
             if cron.job_id == message.framework_id and not isinstance(message, KillByOperator):
                 self._note_cron_request(cron, message, operation)
@@ -361,6 +380,17 @@ class Requests:
                 self._note_instruction(job, message.data, operation)
             elif self._is_cancellation(host, job, message):
                 self._add_request(job, operation, "cancel")
+
+    def _note_guard(self, message: Instruct, operation: _Operation) -> None:
+        try:
+            request = instructions.decode(message.data)
+        except InvalidInput:
+            return  # the job's scheduler refuses it too
+
+        if isinstance(request, instructions.Apply | instructions.Claim) and request.guard:
+            change = GuardedChange(sent_s=self._sim.now_s, job_id=message.framework_id, seen=request.guard.seen)
+            self._record.guarded_changes.append(change)
+            operation.requests.append(change)
 
     def _is_cancellation(self, host: str, job: JobTrace, message: Teardown) -> bool:
         """A scheduler also tears its own job down, which is no request unless a person or a cron job has caused it."""
@@ -393,7 +423,7 @@ class Requests:
                     self._add_request(job, operation, "cancel-task")
                 case instructions.Retry(empty=True):
                     self._add_request(job, operation, "retry-empty")
-                case _ if not isinstance(request, instructions.Show | instructions.Plan | instructions.History):
+                case _ if not isinstance(request, _WITHOUT_EFFECT):
                     self._add_request(job, operation, request.verb())
         except InvalidInput, ValueError, msgspec.MsgspecError:
             return  # the job's scheduler refuses it too

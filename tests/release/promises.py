@@ -39,6 +39,7 @@ from mesos_actor.features.jobs.cron import Cursor
 from mesos_actor.features.jobs.cron_owed import Arrears
 from mesos_actor.features.jobs.cron_runs import Run
 from mesos_actor.features.jobs.cron_times import FinishedRecord
+from mesos_actor.features.jobs.deployed import DeployedRecord
 from mesos_actor.features.jobs.hosting.condensed import CondensedLog
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.report.sums import TaskSums
@@ -137,6 +138,7 @@ JOBS = (
     Run,
     FinishedRecord,
     Arrears,
+    DeployedRecord,
     ServiceInstance,
     Desired,
     Former,

@@ -167,7 +167,7 @@ class Authorizer(TermPart):
         if (
             not isinstance(request, Instruct)
             or (verb := _parsed(request)) is None
-            or verb.do not in (*CONTROL_VERBS, "apply", "spawn", "stop", "locate")
+            or verb.do not in (*CONTROL_VERBS, "apply", "claim", "spawn", "stop", "locate")
         ):
             return request_text(request)
         job = self.cluster.frameworks.get(request.framework_id)

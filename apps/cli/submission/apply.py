@@ -42,14 +42,14 @@ def apply(
     var: FileVars = None,
     prune: Annotated[
         bool,
-        Option("--prune", help="Remove the services and cron jobs of --role that the folder lacks. Volumes stay."),
+        Option("--prune", help="Remove the services and cron jobs that this folder has made in --role, and now lacks."),
     ] = False,
     force: Annotated[
         bool,
         Option(
             "--force",
-            help="Go on although teams lose members, or jobs or quotas do not fit; or --prune removes all of a role's "
-            "jobs.",
+            help="Go on although teams lose members, or jobs or quotas do not fit; or --prune removes all of the "
+            "folder's jobs.",
         ),
     ] = False,
     role: FileRole = "*",
@@ -66,7 +66,8 @@ def apply(
     options for batches, such as --after, and --again for running only what has not finished.
 
     A folder's files are all checked first, and then applied in the order of their names, each when the one before is
-    ready or has finished. The status is 75 if the rest waits for the promotion of a canary.
+    ready or has finished. The status is 75 if the rest waits for the promotion of a canary. If another deployment
+    of the same jobs begins meanwhile, this one stops with the status 1.
 
     \b
     Examples:

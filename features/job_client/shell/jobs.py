@@ -33,6 +33,10 @@ ASK_INTERVAL_S = 0.001
 """The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 
 
+class NameTaken(InvalidInput):
+    """The error for a new service or cron job whose name another job has."""
+
+
 def named(cluster: Connection, name: str) -> list[JobRow]:
     """Return the frameworks that have not ended and have this `NAME.ROLE`, or else this name; all for ""."""
 
@@ -84,9 +88,8 @@ def submit(
     scheduler: Submittable | None = None,
     kept: Mapping[str, bytes] | None = None,
 ) -> str:
-    """Create a job and return its id (see Submission.message). If a service or cron job of this name exists, apply the
-    spec to that job instead. Giving the submission's `scheduler` saves loading all kinds. Raises InvalidInput,
-    Unavailable."""
+    """Create a job and return its id (see Submission.message). Giving the submission's `scheduler` saves loading all
+    kinds. Raises NameTaken if a service or cron job of this name exists, InvalidInput, and Unavailable."""
     if scheduler is None:
         scheduler = make_scheduler(CronSchedule, submission)
     if FRAMEWORK_ID in os.environ:
@@ -96,7 +99,7 @@ def submit(
     message = submission.message(operation_id or client.new_id(), scheduler, kept=kept)
     job, exists = cluster.ask(lambda opened: _submit(opened, message))
     if exists and submission.kind != "batch":
-        instruct(cluster, job, instructions.Apply(submission.spec))
+        raise NameTaken(f"the {_NOUNS[submission.kind]} {scheduler.name} exists already")
     return job
 
 

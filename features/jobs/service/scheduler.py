@@ -13,6 +13,7 @@ import msgspec
 from mesos_actor.actors.built_in_framework import BuiltInFramework
 from mesos_actor.actors.constraints import with_constraints
 from mesos_actor.actors.framework import DEFAULT_REFUSE_S
+from mesos_actor.features.jobs.deployed import Deployed
 from mesos_actor.features.jobs.ends import is_over
 from mesos_actor.features.jobs.placement import with_unlisted_ports
 from mesos_actor.features.jobs.service.assignment import PROBE, Assignment
@@ -132,6 +133,7 @@ class Service(BuiltInFramework):
         self.state = ReturningService(self.spec, kept)
         self.state.prepare_stop = self._prepare_stop
         self.state.lacks_volume = self._lacks_volume
+        self.deployed = Deployed(kept, self.persist)
         self.volumes = ServiceVolumes(self.state, kept, self.persist)
         self.mounts = ServiceMounts(self.state)
         self.pulls = ImagePulls(self.state)
@@ -159,7 +161,7 @@ class Service(BuiltInFramework):
         # A rollback needs the workdirs of the earlier versions.
         specs += [self.state.history[number].spec for number in sorted(self.state.history, reverse=True)]
         labels = workdir_labels(workdir for kept in specs for workdir in kept.workdirs())
-        labels |= notify_labels(spec.notify)
+        labels |= notify_labels(spec.notify) | self.deployed.labels()
         if spec.terminal:
             labels[JOINED_LABEL] = "true"
         if spec.volumes:
@@ -485,7 +487,7 @@ class Service(BuiltInFramework):
         try:
             request = instructions.decode(instruction.data)
             self.state.now_us = self._now_us()
-            reply = self._execute(request)
+            reply = self._execute(request, instruction.operation_id)
         except (ValueError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
             return
@@ -503,17 +505,25 @@ class Service(BuiltInFramework):
     def _answer_with_state(self, instruction: Instruction, *, brief: bool) -> None:
         self.answer(instruction, ok=True, data=json.dumps(self.show(self._now_us(), brief)).encode())
 
-    def _execute(self, request: instructions.AnyInstruction) -> dict[str, Any] | None:
+    def _execute(self, request: instructions.AnyInstruction, operation_id: str) -> dict[str, Any] | None:
         """Carry out an instruction. Returns the reply if it was a question. Raises InvalidInput."""
         match request:
             case instructions.Plan(spec):
                 return plan_of(self.state, self._parse_spec(spec))
             case instructions.History():
                 return {"versions": list(history_of(self.state))}
-            case instructions.Show():
+            case instructions.Show() | instructions.CheckRights():
+                return None
+            case instructions.Claim(guard):
+                self.deployed.check(guard)
+                self.deployed.note_change(guard, operation_id)
                 return None
             case _:
+                condition = request.guard if isinstance(request, instructions.Apply) else None
+                self.deployed.check(condition)
                 self._change(request)
+                if isinstance(request, instructions.Apply | instructions.Rollback | instructions.Remove):
+                    self.deployed.note_change(condition, operation_id)
                 self._set_slow_stop(None)
                 self._declared_demands = None  # declined offers may be useful now
                 self.hosts = MatchingHosts()
@@ -598,6 +608,7 @@ class Service(BuiltInFramework):
             "name": self.name,
             "framework_id": self.framework_id,
             "version": self.state.version,
+            "stamp": self.deployed.stamp,
             "instances": self.state.spec.instances,
             "running": self.state.running,
             "ready": self.state.ready,

@@ -1,6 +1,7 @@
 """Asks git about a local folder: which files it ignores, which it tracks, and at which commit the folder is."""
 
 import os
+import shutil
 import subprocess
 import tempfile
 import unicodedata
@@ -105,6 +106,23 @@ def _directories_of(names: Iterable[str]) -> set[str]:
 def _comparable(name: str) -> str:
     """On macOS, git and the file system spell an accent in different ways."""
     return unicodedata.normalize("NFC", name)
+
+
+def read_origin(folder: Path) -> tuple[str, str]:
+    """Return the address of the remote `origin` of a folder's repository, and the folder's path in that repository.
+    Both are empty if git names no such remote."""
+    if not (shutil.which("git") and GitView(str(folder), "").is_in_repository):
+        return "", ""
+
+    def ask(*arguments: str) -> str:
+        # In a hook, git's own variables would make the folder the top of the repository.
+        env = {name: value for name, value in os.environ.items() if name not in ("GIT_DIR", "GIT_WORK_TREE")}
+        command = [*_GIT, "-C", str(folder), *arguments]
+        ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, env=env)
+        return _comparable(os.fsdecode(ended.stdout)).removesuffix("\n")
+
+    address = ask("config", "--local", "--get", "remote.origin.url")
+    return address, ask("rev-parse", "--show-prefix") if address else ""
 
 
 def read_commit(path: str) -> str:

@@ -16,7 +16,7 @@ from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.simulation.cluster.stage import Stage
 from mesos_actor.simulation.cluster.workload import KeepSchedule
@@ -34,6 +34,10 @@ RERUN_S = 70
 """The duration of a rerun, which is so long that the next run may fall due meanwhile."""
 NOTICE_S = 3
 """The longest delay until the record has a job's end, or this user has the answer to a request."""
+STATUS_EVERY_S = 20
+"""The interval at which the user asks `status` once a run has failed."""
+GIVE_UP_AFTER_S = 70
+"""The time from the failure of a run until the user gives its time up."""
 _PLAIN_INSTRUCTIONS: dict[str, instructions.AnyInstruction] = {
     "suspend": instructions.Suspend(),
     "resume": instructions.Resume(),
@@ -43,7 +47,8 @@ _PLAIN_INSTRUCTIONS: dict[str, instructions.AnyInstruction] = {
 
 class CronUser:
     """A simulated user who applies the cron job of `step`, suspends the job for a while, reruns a run, has past
-    times run, and removes the job when the faults end. The judge checks the backfill.
+    times run, cancels a run and gives its time up, and removes the job when the faults end. The judge checks the
+    backfill and the owed times.
     """
 
     def __init__(self, sim: Stage, step: KeepSchedule) -> None:
@@ -54,6 +59,8 @@ class CronUser:
         self._sent_s: dict[str, float] = {}
         self._done_s: dict[str, float] = {}
         self._repeated: JobTrace | None = None
+        self._spoilt: JobTrace | None = None
+        self._status_due_s = 0.0
         self._send("apply")
         self._advance()
         sim.final_checks.append(self._check)
@@ -86,6 +93,7 @@ class CronUser:
                     self._send(verb)
                     break
             self._advance_rerun()
+            self._advance_failure()
         world.schedule.after(SECOND_US, self._advance)
 
     def _planned_us(self) -> dict[str, int]:
@@ -109,6 +117,23 @@ class CronUser:
             if self._repeated:
                 self._send("adopt" if self._step.cron_reruns else "rerun")
 
+    def _advance_failure(self) -> None:
+        """Cancel a run, ask `status` from then on, and give the run's time up."""
+        due_us = self._step.spoil_us
+        if due_us is None or due_us > self._sim.world.elapsed_us:
+            return
+
+        now_s = self._sim.now_s
+        if self._spoilt is None:
+            self._spoilt = next((run for run in self._runs(self._sim.read_record()) if not run.outcome), None)
+            if self._spoilt:
+                self._send("spoil")
+        elif now_s >= self._status_due_s:
+            self._status_due_s = now_s + STATUS_EVERY_S
+            self._sim.clients.ask(lambda operation_id: Query(operation_id, "problems"), USER)
+        elif self._step.gives_up and "give-up" not in self._sent_s and now_s > self._sent_s["spoil"] + GIVE_UP_AFTER_S:
+            self._send("give-up")
+
     def _runs(self, record: Record) -> list[JobTrace]:
         return [job for job in record.jobs if job.cron_id and job.cron_id == self._job_id and job.ids]
 
@@ -119,6 +144,8 @@ class CronUser:
     def _request(self, verb: str, operation_id: OperationId) -> Message:
         if verb == "remove":
             return Teardown(self._job_id, operation_id, "removed")
+        if self._spoilt and verb == "spoil":
+            return Teardown(FrameworkId(self._spoilt.ids[0]), operation_id, "cancelled")
         if instruction := self._instruction(verb):
             return Instruct(operation_id, self._job_id, instructions.encode(instruction))
 
@@ -154,6 +181,10 @@ class CronUser:
                 return instructions.AdoptRerun(self._id_from("rerun"), run_id)
             scheduled_s = int(datetime.fromisoformat(self._repeated.scheduled).timestamp())
             return instructions.Rerun(run_id, run_id, scheduled_s, {"t": {"command": ["sleep", str(RERUN_S)]}})
+
+        if self._spoilt and verb == "give-up":
+            time_s = int(datetime.fromisoformat(self._spoilt.scheduled).timestamp())
+            return instructions.GiveUp(time_s, time_s)
 
         return _PLAIN_INSTRUCTIONS.get(verb)
 

@@ -89,6 +89,8 @@ def _check_definition(submission: Submission) -> None:
 
 async def _ask_scheduler(terminal: Terminal, job_id: FrameworkId, submission: Submission) -> None:
     questions: list[instructions.AnyInstruction] = [instructions.Show()]
+    if submission.kind in ("service", "cron"):
+        questions.append(instructions.CheckRights())
     if submission.kind == "service":
         questions += [instructions.History(), instructions.Plan(submission.spec | {"mem": 48})]
     for question in questions:

@@ -1,8 +1,13 @@
 """`apply FOLDER` deploys environments that leave each other alone, step by step."""
 
+import re
+import subprocess
+
 import pytest
 
 from mesos_actor import Jobs
+from mesos_actor.features.job_client.shell.submitting.applying import Options, deploy, read_deployment
+from mesos_actor.protocol.errors import MesosActorError
 from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.runtime.connection import Connection, new_id
 from tests.cluster.members import invite
@@ -49,8 +54,8 @@ def test_two_environments_from_one_folder(cluster: Cluster) -> None:
     cluster.write_file("api.sh", "exec sleep 998\n")
     write_folder(cluster, {"40-nightly": FILES["40-nightly"].replace("0 3", "0 5")})
     cluster.file("jobs/10-db.toml").unlink()
-    deploy = ("apply", "jobs", "--role", "staging", "--prune")
-    plan = cluster.ok(*deploy, "--var", "tag=2", "--dry-run").splitlines()
+    apply = ("apply", "jobs", "--role", "staging", "--prune")
+    plan = cluster.ok(*apply, "--var", "tag=2", "--dry-run").splitlines()
     assert plan[plan.index("api: would run version 1") :] == [
         "api: would run version 1",
         '  env.TAG: "1" -> "2"',
@@ -61,30 +66,143 @@ def test_two_environments_from_one_folder(cluster: Cluster) -> None:
         "db: would be removed, because no file names it",
     ]
 
-    failed = cluster.cli(*deploy, "--var", "tag=bad")
+    failed = cluster.cli(*apply, "--var", "tag=bad")
     assert failed.status == 1
     assert "the batch migrate failed" in failed.err
     assert running(cluster) == ["api.0.1", "api.0.1", "db.0.1", "db.0.1"]
 
-    done = cluster.json(*deploy, "--var", "tag=2")
+    done = cluster.json(*apply, "--var", "tag=2")
     assert [row["change"] for row in done] == ["created", "changed", "changed", "removed"]
     assert live_jobs(cluster) == everything - {"db.staging"}
     assert running(cluster) == ["api.0.1", "api.0.2", "db.0.1"]
 
 
-def test_prune_spares_other_roles_and_owned_services_and_doubts_a_strange_folder(cluster: Cluster) -> None:
-    client = Jobs(cluster.masters, key_dir=cluster.key_dir)
-    idle = {"shell": "true", "instances": 0}
-    (old,) = client.apply({"name": "old", **idle}, role="prod")
-    client.apply({"name": "below", **idle}, role="prod/test")
-    client.apply({"name": "owned", "parent": str(old.number), **idle}, role="prod")
-    write_folder(cluster, {"nightly": FILES["40-nightly"]})
+def idle(name: str) -> str:
+    return f"name = '{name}'\ninstances = 0\nshell = 'true # {{{{ var.tag }}}}'\n"
 
-    refused = cluster.cli("apply", "jobs", "--role", "prod", "--prune")
+
+def write_clone(cluster: Cluster, place: str, remote: str, *names: str) -> str:
+    """Make a repository whose folder `jobs` has these services, and return that folder."""
+    cluster.file(f"{place}/jobs").mkdir(parents=True)
+    for git in (["init", "-q"], ["remote", "add", "origin", remote]):
+        subprocess.run(["git", "-C", cluster.file(place), *git], check=True)
+    for name in names:
+        cluster.write_file(f"{place}/jobs/{name}.toml", idle(name))
+    return f"{place}/jobs"
+
+
+def test_prune_removes_only_what_the_folder_or_a_clone_of_it_has_made(cluster: Cluster) -> None:
+    options = ("--role", "prod", "--var", "tag=1", "--prune")
+    client = Jobs(cluster.masters, key_dir=cluster.key_dir)
+    client.apply({"name": "by-hand", "shell": "true", "instances": 0}, role="prod")
+    cluster.ok("apply", write_clone(cluster, "wiki", "git@example.org:lab/wiki.git", "wiki", "search"), *options)
+    shop = write_clone(cluster, "shop", "git@example.org:lab/shop.git", "web", "old", "renamed", "moved")
+    cluster.ok("apply", shop, *options)
+    cluster.file("shop/jobs/moved.toml").rename(cluster.file("wiki/jobs/moved.toml"))
+    cluster.ok("apply", "wiki/jobs/moved.toml", *options[:-1])
+
+    clone = write_clone(cluster, "ci", "https://ci:token@example.org/lab/shop", "web")
+    cluster.write_file("ci/jobs/renamed.toml.txt", idle("renamed"))
+    pruned = cluster.cli("apply", clone, *options)
+
+    assert pruned.status == 0, pruned.err
+    assert "renamed is not pruned, because ci/jobs/renamed.toml.txt looks like its file" in pruned.err
+    assert live_jobs(cluster) == {f"{name}.prod" for name in ("by-hand", "wiki", "search", "moved", "web", "renamed")}
+    assert "token" not in str(cluster.rows("frameworks"))
+
+
+def test_prune_adopts_older_jobs_and_doubts_a_folder_that_names_none_of_its_own(cluster: Cluster) -> None:
+    options = ("--role", "prod", "--var", "tag=1", "--prune")
+    client = Jobs(cluster.masters, key_dir=cluster.key_dir)
+    for name in ("web", "api", "gone"):  # without a file, a job has no folder, like one of release 0.8
+        client.apply({"name": name, "shell": "true # 1", "instances": 0}, role="prod")
+    write_folder(cluster, {"web": idle("web"), "api": idle("api")})
+    assert "gone is not pruned, because no folder is known" in cluster.cli("apply", "jobs", *options).err
+
+    for name in ("web", "api"):
+        cluster.file(f"jobs/{name}.toml").unlink()
+    write_folder(cluster, {"other": idle("other")})
+    refused = cluster.cli("apply", "jobs", *options)
     assert refused.status == 2
-    assert "all would be removed: old." in refused.err
-    plan = client.plan(cluster.file("jobs"), role="prod", prune=True, force=True)
-    assert [step["name"] for step in plan] == ["nightly", "old"]
+    assert "all would be removed: api, web." in refused.err
+
+    cluster.ok("apply", "jobs", *options, "--force")
+    assert live_jobs(cluster) == {"gone.prod", "other.prod"}
+
+
+def test_prune_checks_its_rights_before_any_change(cluster: Cluster) -> None:
+    cluster.ok("access", "set", "@data", "--members", "ann,bob", "--roles", "prod", "--users", ":agent")
+    people = {name: invite(cluster, name) for name in ("ann", "bob")}
+    apply = ("apply", "jobs", "--role", "prod")
+    write_folder(cluster, {"web": idle("web"), "old": idle("old")})
+    assert cluster.cli(*apply, "--var", "tag=1", env=people["ann"]).status == 0
+    write_folder(cluster, {"bobs": idle("bobs")})
+    assert cluster.cli("apply", "jobs/bobs.toml", *apply[2:], "--var", "tag=1", env=people["bob"]).status == 0
+
+    for name in ("old", "bobs"):
+        cluster.file(f"jobs/{name}.toml").unlink()
+    refused = cluster.cli(*apply, "--var", "tag=2", "--prune", env=people["ann"])
+
+    assert refused.status == 2
+    assert "bobs cannot be removed, so nothing was changed" in refused.err
+    assert live_jobs(cluster) == {"web.prod", "old.prod", "bobs.prod"}
+    assert "# 1" in cluster.ok("show", "web", "--definition")
+
+
+def test_a_plan_names_the_times_that_a_cron_job_would_lose(cluster: Cluster) -> None:
+    held = FILES["40-nightly"].replace("shell = 'true'", "cpus = 0.1\nshell = 'exec sleep 999'")
+    write_folder(cluster, {"web": idle("web"), "nightly": held})
+    apply = ("apply", "jobs", "--role", "prod", "--var", "tag=1", "--prune")
+    cluster.ok(*apply)
+    cluster.ok("cron", "backfill", "nightly", "--since", "2020-01-01", "--until", "2022-12-31")
+    cluster.file("jobs/nightly.toml").unlink()
+
+    *_, line = cluster.ok(*apply, "--dry-run").splitlines()
+
+    assert re.fullmatch(r"  would drop what it owes, 2 times: 2021-01-01T03\S+, 2022-01-01T03\S+", line)
+
+
+@pytest.mark.parametrize(("first", "newer"), [("1", "3"), ("1", "1"), ("", "3")])
+def test_of_two_overlapping_deployments_the_older_one_stops(cluster: Cluster, first: str, newer: str) -> None:
+    """The newer one has another version, or goes back to the present one, or both are the first."""
+    client = Jobs(cluster.masters, key_dir=cluster.key_dir)
+    migration = "name = 'migrate-{{ var.tag }}'\n[[task]]\nname = 't'\ncpus = 0.1\nshell = 'true'\n"
+    cron = FILES["40-nightly"].replace("true", "true # {{ var.tag }}")
+    write_folder(cluster, {"1": idle("db"), "2": migration, "3": idle("api"), "4": cron})
+    if first:
+        client.apply(cluster.file("jobs"), variables={"tag": first})
+
+    connection = Connection(cluster.masters, cluster.key_dir)
+    older = deploy(connection, read_deployment(cluster.file("jobs"), {"tag": "2"}), Options())
+    assert [next(older)["name"] for _ in range(2)] == ["db", "migrate-2"]
+    client.apply(cluster.file("jobs"), variables={"tag": newer})
+
+    with pytest.raises(MesosActorError, match=r"has been changed since .* Not applied: api, nightly\."):
+        list(older)
+    for name in ("db", "api", "nightly"):
+        assert f"# {newer}" in cluster.ok("show", name, "--definition")
+
+
+def test_an_older_deployment_starts_no_migration_after_a_newer_one_has_begun(cluster: Cluster) -> None:
+    write_folder(cluster, {"1": idle("db"), "2": FILES["20-migrate"]})
+    connection = Connection(cluster.masters, cluster.key_dir)
+    older = deploy(connection, read_deployment(cluster.file("jobs"), {"tag": "1"}), Options())
+    next(older)
+    cluster.ok("apply", "jobs/1.toml", "--var", "tag=1", "--dry-run")
+    cluster.ok("apply", "jobs", "--var", "tag=1")
+
+    with pytest.raises(MesosActorError, match="Not applied: migrate"):
+        list(older)
+
+
+def test_a_wait_for_instances_that_find_no_host_ends(cluster: Cluster) -> None:
+    keys = "name = 'web'\ninstances = 0\ncpus = 999\nshell = 'true'\nupdate.start_within = '2s'\n"
+    cluster.ok("apply", cluster.write_file("web.toml", keys), "--wait")
+
+    scaled = cluster.cli("service", "scale", "web", "1", "--wait")
+
+    assert scaled.status == 1
+    assert "gave up" in scaled.err
 
 
 def test_a_service_cannot_come_before_one_whose_address_it_needs(cluster: Cluster) -> None:

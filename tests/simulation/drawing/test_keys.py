@@ -37,7 +37,8 @@ do so, as for want of a file or a secret, the launch fails, and failed launches 
 NO_EFFECT: dict[type[msgspec.Struct], set[str]] = {
     # `defaults` are written into the groups before a batch is sent.
     BatchSpec: {"notify", "defaults"},
-    TaskSpec: OF_THE_PROCESS | {"item_files", "stdout", "stderr", "warn_signal"},
+    # The rows of `table` are scheduled as the items of `each` are, which are drawn.
+    TaskSpec: OF_THE_PROCESS | {"table", "item_files", "stdout", "stderr", "warn_signal"},
     # `after` is carried out by `apply`, which sends one service at a time.
     ServiceSpec: (OF_THE_PROCESS - {"env"}) | {"labels", "after", "notify", "requires_volumes"},
     UpdateSpec: set(),
@@ -73,7 +74,7 @@ REQUESTS: dict[str, type[AnyStep] | None] = {
     **dict.fromkeys(("SetHttpSecret", "SignIn")),
 }
 """Each request that an operator can send -> the step that sends it, or None if it has no effect on scheduling."""
-QUESTIONS = {"show", "plan", "history"}
+QUESTIONS = {"show", "plan", "history", "checkrights"}
 SCHEDULERS = {
     "batch": ("batch/engine.py", "batch/scheduler.py"),
     "service": ("service/scheduler.py",),
@@ -136,6 +137,7 @@ def test_each_request_that_a_job_takes_is_drawn(kind: str) -> None:
                 "rerun" if step.cron_reruns else "adoptrerun": step.rerun_us,
                 "backfill": step.backfill_us,
                 "cancelbackfill": step.cancel_backfill_us,
+                "giveup": step.gives_up,
             }
             given |= {verb for verb, time_us in drawn_for.items() if time_us}
 

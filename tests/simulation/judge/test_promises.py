@@ -18,6 +18,7 @@ from mesos_actor.simulation.judge.record import (
     CronJob,
     EndedBy,
     FileLoss,
+    GuardedChange,
     Guest,
     MoveRequest,
     Process,
@@ -149,6 +150,19 @@ def with_forgotten_backfill() -> Record:
     record = with_idle_cron_job()
     request = BackfillRequest(sent_s=1, done_s=2, since_s=-600, until_s=0, max_running=1, again=False)
     return replace(record, cron_jobs=[replace(record.cron_jobs[0], backfills=[request])])
+
+
+def with_hidden_failed_time() -> Record:
+    sim = hosts("cpus:2")
+    sim.play([workload.KeepSchedule(0, "minutely", seconds=5, overlap="queue", spoil_us=0)])
+    sim.run(150)
+    record = sim.read_record()
+    return replace(record, answers=[replace(answer, problems=()) for answer in record.answers])
+
+
+def with_outdated_change() -> Record:
+    changes = [GuardedChange(sent_s=at_s, done_s=at_s + 1, job_id="web", seen="first") for at_s in (10, 20)]
+    return replace(good_day(), guarded_changes=changes)
 
 
 def edited(record: Record, removed: list[Process], *added: Process) -> Record:
@@ -300,6 +314,8 @@ LIES: list[tuple[Promise, Callable[[], Record]]] = [
     (Promise.PULLS_ARE_AWAITED, lambda: with_ended_pull(killed_by=EndedBy.SCHEDULER)),
     (Promise.SCHEDULES_ARE_KEPT, with_idle_cron_job),
     (Promise.BACKFILLS_ARE_EXACT, with_forgotten_backfill),
+    (Promise.OWED_TIMES_ARE_TOLD, with_hidden_failed_time),
+    (Promise.PLANS_ARE_CURRENT, with_outdated_change),
     (Promise.SWEEPS_GO_ON, lambda: edited(sweep_day(), of(sweep_day(), "sweep")[-1:])),
     (Promise.KILLS_HAVE_CAUSES, lambda: changed(sweep_day(), "sweep", -1, signalled_s=17, ended_by=EndedBy.SCHEDULER)),
     (Promise.STOPS_ARE_ORDERLY, cut_off_in_an_orderly_stop),

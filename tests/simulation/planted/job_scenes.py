@@ -356,6 +356,36 @@ def master_restarts_before_a_backfill_is_repeated() -> SimCluster:
     return sim
 
 
+@shows("owed-times-are-not-stored")
+def master_restarts_after_a_failed_time_of_a_queue() -> SimCluster:
+    sim = hosts("cpus:2")
+    sim.play([workload.KeepSchedule(0, "minutely", seconds=5, overlap="queue", spoil_us=0)])
+    restart_master(sim, 150)
+    sim.run(300)
+    return sim
+
+
+@shows("given-up-time-stays-owed")
+def failed_time_of_a_queue_is_given_up() -> SimCluster:
+    sim = hosts("cpus:2")
+    sim.play([workload.KeepSchedule(0, "minutely", seconds=5, overlap="queue", spoil_us=0, gives_up=True)])
+    sim.run(240)
+    return sim
+
+
+@shows("stamp-is-not-stored")
+def master_restarts_between_two_deployments() -> SimCluster:
+    sim = hosts("cpus:2")
+    claims = [
+        workload.OrderJob(at_s * SECOND_US, "web", instructions.Claim(instructions.Guard("", f"at-{at_s}")))
+        for at_s in (10, 40)
+    ]
+    sim.play([service(1, "web"), *claims])
+    restart_master(sim, 20)
+    sim.run(60)
+    return sim
+
+
 @shows("queue-takes-newest-first")
 def master_is_down_for_three_times_of_a_queue() -> SimCluster:
     sim = hosts("cpus:2")

@@ -5,10 +5,16 @@ Each definition is a step (steps.py), and all kinds take one sequence:
 1. Read: parse and check every file.
 2. Find the jobs that the definitions change, and those that `prune` removes.
 3. Compare each definition with its job. Up to here, a mistake in any file has changed nothing.
-4. Plan, in a dry run; or else change and wait, file by file.
+4. Plan, in a dry run; or else claim the jobs, and then change and wait, file by file.
+
+The claims make an earlier deployment of these jobs stop at its next step, and a later one's claims stop this one.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+import math
+import re
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -24,10 +30,13 @@ from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
 from mesos_actor.runtime.user_text import name_of, read_argument
 lazy from mesos_actor.features.job_client.shell.submitting.batch_step import BatchStep
+lazy from mesos_actor.features.job_client.shell.submitting.claims import Superseded
 lazy from mesos_actor.features.job_client.shell.submitting.cluster_files import PoolStep, TeamsStep
 lazy from mesos_actor.features.job_client.shell.submitting.cron_jobs import CronStep
 lazy from mesos_actor.features.job_client.shell.submitting.pruning import find_removals
 lazy from mesos_actor.features.job_client.shell.submitting.services import service_steps
+lazy from mesos_actor.features.job_client.shell.submitting.sources import as_label, name_folder
+lazy from mesos_actor.protocol.instructions import Source
 lazy from mesos_actor.protocol.rows.jobs import Applied
 
 SUFFIXES = (".toml", ".json")
@@ -55,6 +64,8 @@ class Deployment(NamedTuple):
     is_folder: bool = False
     kind: FileKind | None = None
     """The kind of its file, if the command tells that, as `service apply` does."""
+    folder: Path | None = None
+    """The folder of the files; None for a definition that is in no file."""
 
 
 def read_source(path: Path, variables: FileVariables | None = None) -> JobFile:
@@ -70,16 +81,27 @@ def read_deployment(path: Path, values: Mapping[str, str]) -> Deployment:
     variables = FileVariables(values)
     files = [read_source(file, variables) for file in (_job_files_in(path) if is_folder else [path])]
     variables.refuse_unused(name_of(path))
-    return Deployment(files, is_folder)
+    if is_folder:
+        return Deployment(files, is_folder=True, folder=path)
+    return Deployment(files, folder=path.parent if str(path) != "-" and path.is_file() else None)
 
 
 def _job_files_in(folder: Path) -> list[Path]:
     try:
-        paths = sorted(path for path in folder.iterdir() if path.suffix in SUFFIXES and not path.name.startswith("."))
+        paths = [path for path in folder.iterdir() if path.suffix.lower() in SUFFIXES and path.name[0] != "."]
     except OSError as error:
         raise InvalidInput(f"{folder}: {error.strerror}") from None
     if not paths:
         raise InvalidInput(f"{folder} has no job file; their names end in {' or '.join(SUFFIXES)}")
+    if special := next((path for path in paths if path.exists() and not path.is_file()), None):
+        raise InvalidInput(f"{special} is no regular file; move it out of the folder")  # a pipe would never answer
+
+    paths.sort()
+    by_number = sorted(paths, key=lambda path: int(found[0]) if (found := re.match(r"[0-9]+", path.name)) else math.inf)
+    for first, meant in zip(paths, by_number, strict=True):
+        if first != meant and first.name[0].isdigit():
+            tell(f"{first.name} comes before {meant.name}, by their names; give the numbers the same length")
+            break
     return paths
 
 
@@ -89,13 +111,21 @@ def deploy(cluster: Connection, deployment: Deployment, options: Options) -> Ite
     Raises:
         InvalidInput: A definition or an option is refused.
         HeldBack: Later definitions wait for the promotion of canaries.
-        MesosActorError: A service has not come up, a batch has failed, or the teams need `force`.
+        MesosActorError: A service has not come up, a batch has failed, the teams need `force`, or somebody else has
+            changed one of the jobs meanwhile.
         Unavailable: No master answers.
     """
     files = [_read_steps(cluster, source, deployment, options) for source in deployment.files]
     steps = [step for file in files for step in file]
     _check_options(deployment, steps, options)
     _refuse_doubles(deployment, files)
+
+    folder_name = ""
+    if deployment.folder and (options.prune or any(step.kind in ("service", "cron") for step in steps)):
+        folder_name = name_folder(deployment.folder)
+        for source, file in zip(deployment.files, files, strict=True):
+            for step in file:
+                step.source = Source(folder_name, as_label(source.path.name))
 
     survey = Survey(cluster, {step.name for step in steps}, lists_all=deployment.is_folder)
     for step in steps:
@@ -105,39 +135,75 @@ def deploy(cluster: Connection, deployment: Deployment, options: Options) -> Ite
         _refuse_other_environments(deployment, files, survey, options.role)
     removals: list[Step] = []
     if options.prune:
-        removals = find_removals(cluster, survey, steps, options.role, force=options.force)
+        removals = find_removals(cluster, survey, deployment, folder_name, steps, options)
 
     survey.read_states([step.job for step in steps if step.job is not None])
-    for step in steps:
+    for step in (*steps, *removals):
         step.compare(survey, dry_run=options.dry_run)
 
     if options.dry_run:
         for step in (*steps, *removals):
             yield from step.plan()
     else:
-        yield from _change([*files, removals], waits=options.wait or deployment.is_folder)
+        yield from _change(cluster, [*files, removals], waits=options.wait or deployment.is_folder)
 
 
-def _change(files: Sequence[Sequence[Step]], *, waits: bool) -> Iterator[Applied]:
+def _change(cluster: Connection, files: Sequence[Sequence[Step]], *, waits: bool) -> Iterator[Applied]:
     """Change each step once the earlier files and the steps in its `after` are complete."""
     steps = [step for file in files for step in file]
     first_of_files = {file[0] for file in files if file}
     incomplete: dict[str, Step] = {}
-    for place, step in enumerate(steps):
-        names = list(incomplete) if step in first_of_files else [name for name in step.after if name in incomplete]
-        for name in names:
-            if name in step.after:
-                tell(f"{step.name} is applied once {name} is ready")
-            if not incomplete.pop(name).wait():
-                rest = ", ".join(later.name or later.kind for later in steps[place:])
-                raise HeldBack(f"not applied yet: {rest}; promote {name}, and then apply again")
+    left = deque(steps)
+    try:
+        for step in steps if len(steps) > 1 else ():
+            if step.job and step.claim:
+                step.claim.take(cluster)
 
-        step.refresh()
-        yield from step.change()
-        incomplete[step.name] = step
+        for step in steps:
+            names = list(incomplete) if step in first_of_files else [name for name in step.after if name in incomplete]
+            for name in names:
+                if name in step.after:
+                    tell(f"{step.name} is applied once {name} is ready")
+                if not incomplete.pop(name).wait():
+                    raise HeldBack(f"not applied yet: {_name_all(left)}; promote {name}, and then apply again")
 
-    for step in incomplete.values() if waits else ():
-        step.wait()
+            if step is not steps[0]:  # the masters may be restarting, and a half-done deployment should outlast that
+                step.cluster = cluster = cluster.patient()
+            step.await_turn()
+            _verify_before(cluster, step, steps, is_first_of_file=step in first_of_files)
+            yield from step.change()
+            incomplete[left.popleft().name] = step
+
+        for step in incomplete.values() if waits else ():
+            step.wait()
+        if len(steps) > 1:
+            _verify(cluster, steps)
+    except Superseded as error:
+        rest = f" Not applied: {_name_all(left)}." if left else ""
+        raise MesosActorError(
+            f"{error}, so this one stops.{rest} To deploy your files all the same, apply again"
+        ) from None
+
+
+def _verify_before(cluster: Connection, step: Step, steps: Sequence[Step], *, is_first_of_file: bool) -> None:
+    """Raise Superseded unless the deployment may take this step. The change of an existing job has its own guard."""
+    if step.job is not None or not is_first_of_file:
+        return
+    if step.kind in ("service", "cron") and step.claim is None:
+        # A later deployment claims the jobs in their order. Asking them all for each new job would cost the square.
+        _verify(cluster, list(islice((other for other in steps if other.claim), 1)))
+    else:
+        _verify(cluster, steps)
+
+
+def _verify(cluster: Connection, steps: Sequence[Step]) -> None:
+    for step in steps:
+        if step.claim is not None:
+            step.claim.verify(cluster)
+
+
+def _name_all(steps: Iterable[Step]) -> str:
+    return ", ".join(step.name or step.kind for step in steps)
 
 
 def _read_steps(cluster: Connection, source: JobFile, deployment: Deployment, options: Options) -> Sequence[Step]:
@@ -168,9 +234,9 @@ def _check_options(deployment: Deployment, steps: Sequence[Step], options: Optio
     if options.role != "*" and kinds <= {"pool", "teams"}:
         raise InvalidInput("--role is only for jobs: a pool belongs to no role, and teams name theirs; leave it out")
     if options.prune and not deployment.is_folder:
-        raise InvalidInput("--prune is only for a folder, which names all services and cron jobs of a role")
+        raise InvalidInput("--prune is only for a folder, whose former services and cron jobs it removes")
     if options.prune and options.role == "*":
-        raise InvalidInput("--prune needs --role, to say whose other services and cron jobs are to be removed")
+        raise InvalidInput("--prune needs --role, to say in which role the folder's former jobs are to be removed")
 
 
 def _refuse_doubles(deployment: Deployment, files: Sequence[Sequence[Step]]) -> None:

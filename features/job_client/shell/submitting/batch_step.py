@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from functools import partial
 
+from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.submitting.batches import draft_of_source, start_batch
 from mesos_actor.features.job_client.shell.submitting.job_file import JobFile
 from mesos_actor.features.job_client.shell.submitting.steps import Step, Survey, services_named_in
@@ -25,18 +26,10 @@ class BatchStep(Step):
         self._draft = draft_of_source(cluster, source, role)
         super().__init__(cluster, self._draft.data["name"])
         self._is_in_folder = is_in_folder
-        #: The batches of the same name and role that have not ended.
-        self._earlier: list[JobRow] = []
         self._started_id = ""
 
     def needed_services(self) -> Sequence[str]:
         return services_named_in(self._draft.written)
-
-    def find(self, survey: Survey) -> None:
-        self._earlier = [job for job in survey.live_jobs if job["name"] == self.name and kind_of(job) == "batch"]
-        if self._earlier:
-            role = survey.with_role(self._draft.data, "*")["role"]
-            self._earlier = [job for job in self._earlier if job["roles"] == [role]]
 
     def compare(self, survey: Survey, *, dry_run: bool) -> None:
         # A batch is admitted when it starts. In a folder, a refusal must come before the earlier files' changes.
@@ -49,17 +42,23 @@ class BatchStep(Step):
             planned["lines"] = [f"{self.name}: would run", *(f"  {line}" for line in planned["lines"])]
         yield planned
 
-    def change(self) -> Iterator[Applied]:
-        for job in self._earlier:
+    def await_turn(self) -> None:
+        earlier = [job for job in jobs.named(self.cluster, self.name) if kind_of(job) == "batch"]
+        if earlier:
+            role = jobs.with_role(self.cluster, self._draft.data, "*")["role"]
+            earlier = [job for job in earlier if job["roles"] == [role]]
+
+        for job in earlier:
             running = f"the batch {self.name} has not ended as job {job['number']}"
             cancel = f"to end the earlier batch, use: {command('cancel', job['number'])}"
             if self._is_in_folder:  # two migrations of one database must not overlap
                 tell(f"{running}, and this deployment waits for it; {cancel}")
                 self._await_end(job["framework_id"])
-            elif job is self._earlier[-1]:
+            elif job is earlier[-1]:
                 # For every other kind of file, a second `apply` changes the job, so a user may expect that here too.
                 tell(f"{running}. apply never changes a batch, but starts another; {cancel}")
 
+    def change(self) -> Iterator[Applied]:
         applied = start_batch(self.cluster, self._draft)
         self._started_id = applied["framework_id"]
         yield applied
@@ -72,6 +71,7 @@ class BatchStep(Step):
         return True
 
     def _await_end(self, framework_id: str) -> JobRow:
+        self.cluster = self.cluster.patient()
         with activity(f"waiting for the batch {self.name} ({id_number(framework_id)})"):
             job = self.cluster.ask(partial(when_over, framework_id=framework_id, limit_s=0))
             [end] = wait_for_jobs(self.cluster, [self.cluster.ask(partial(first_look, job=job))])

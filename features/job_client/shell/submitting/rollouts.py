@@ -216,11 +216,40 @@ def _wait_for_old_instances(cluster: Connection, row: Mapping[str, Any]) -> None
         tell(row["slow_stop"])
 
 
+class _Standstill:
+    """Ends a wait for a service that has been blocked for `start_within` without coming closer to its goal. Only an
+    update has a deadline in the scheduler, and not while it is paused or rolls back."""
+
+    def __init__(self) -> None:
+        self._most_healthy = -1
+        self._fewest_behind = math.inf
+        self._blocked_s = 0.0
+        self._looked_s = time.monotonic()
+
+    def check(self, row: Mapping[str, Any], problem: str) -> None:
+        update = row["update"]
+        now_s = time.monotonic()
+        if problem:  # an outage of the masters does not count
+            self._blocked_s += min(now_s - self._looked_s, 2 * instructions.HOLD_S)
+        self._looked_s = now_s
+        if update["healthy"] > self._most_healthy or update["behind"] < self._fewest_behind:
+            self._most_healthy = max(self._most_healthy, update["healthy"])
+            self._fewest_behind = min(self._fewest_behind, update["behind"])
+            self._blocked_s = 0.0
+
+        # The scheduler's own verdict says more, so it may come first.
+        limit = row["spec"]["update"]["start_within"]
+        if self._blocked_s > duration_ms(limit, "start_within") / 1_000 + (0 if update["done"] else PROGRESS_S):
+            raise MesosActorError(f"{problem}; gave up after {limit} (update.start_within)")
+
+
 def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) -> bool:
     """Return True when every instance runs the version and is healthy, and the old ones have ended; or False when its
     canaries wait for promotion. Raises MesosActorError when the update has failed, or a new service does not come up.
     """
+    cluster = cluster.patient()
     framework_id, version = wanted
+    standstill = _Standstill()
     told = ""
     last = ""
     since_s = time.monotonic()
@@ -248,10 +277,7 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
             if problem != last:
                 last = problem
                 since_s = time.monotonic()
-            limit = row["spec"]["update"]["start_within"]
-            is_unready = not update["behind"] and any(instance.get("unready") for instance in row["copies"])
-            if is_unready and time.monotonic() - since_s > duration_ms(limit, "start_within") / 1_000:
-                raise MesosActorError(f"{problem}; gave up after {limit} (update.start_within)")
+            standstill.check(row, problem)
             if problem and problem != told and time.monotonic() - since_s > PATIENCE_S:
                 tell(problem)
                 told = problem
@@ -264,4 +290,4 @@ def wait_until_updated(cluster: Connection, name: str, wanted: WantedVersion) ->
 def wait_until_removed(cluster: Connection, service: JobRow) -> None:
     """Return when a service that is being removed has ended with all its instances."""
     with activity(f"{service['name']}: its instances are stopping"):
-        cluster.ask(lambda client: client.wait_for(service["framework_id"], "over", math.inf))
+        cluster.patient().ask(lambda client: client.wait_for(service["framework_id"], "over", math.inf))

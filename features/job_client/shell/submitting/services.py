@@ -10,6 +10,7 @@ from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.admitting import advice
 from mesos_actor.features.job_client.shell.admitting.admission import admit
 from mesos_actor.features.job_client.shell.admitting.image_pins import ImagePins
+from mesos_actor.features.job_client.shell.submitting.claims import Claim
 from mesos_actor.features.job_client.shell.submitting.rollouts import (
     WantedVersion,
     instruct_service,
@@ -19,7 +20,6 @@ from mesos_actor.features.job_client.shell.submitting.rollouts import (
 )
 from mesos_actor.features.job_client.shell.submitting.service_file import Definition, located, read_services
 from mesos_actor.features.job_client.shell.submitting.steps import Step, Survey, refuse_other_role, services_named_in
-from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.specs.differences import difference_lines, differences
 from mesos_actor.features.jobs.specs.front_ends import SERVICE
 from mesos_actor.features.jobs.specs.services import service_spec
@@ -47,13 +47,14 @@ class ServiceStep(Step):
     def __init__(self, cluster: Connection, source: JobFile, definition: Definition, role: str) -> None:
         super().__init__(cluster, definition.spec.name)
         self.after = definition.spec.after
-        self._source = source
+        self._file = source
         self._definition = definition
         self._role = role
         self._spec = definition.spec
         self._pins: ImagePins | None = None
         #: The keys with the role; after `compare`, as they were admitted.
         self._data = definition.data
+        self._unadmitted = definition.data
         #: The state of the service before the change; empty if it is new.
         self._before: JsonObject = {}
         #: The scheduler's answer to `Plan`; empty if the service is new, or if the file would have no effect.
@@ -68,17 +69,19 @@ class ServiceStep(Step):
     def find(self, survey: Survey) -> None:
         written, spec, number = self._definition
         self._data = survey.with_role(written, self._role, spec.name if spec.volume else "")
+        self._unadmitted = self._data
         role = self._data["role"]
         self._spec = service_spec(self._data)
 
         is_role_chosen = "role" in written or self._role != "*" or role != spec.role
         self.job = survey.find(self.kind, self.name, role, is_role_chosen=is_role_chosen)
         if self.job is None:
-            with located(self._source, number):
+            with located(self._file, number):
                 self._spec.check_names()
 
     def compare(self, survey: Survey, *, dry_run: bool) -> None:
         self._before = self._read_state(survey)
+        self.claim = self.job and Claim.of(self.job, self._before, self.source)
         self._plan = {}
         self._stale = {}
         if self.job is not None:
@@ -123,7 +126,7 @@ class ServiceStep(Step):
         self._data = admit(
             self.cluster,
             SERVICE,
-            self._data,
+            self._unadmitted,
             self._spec,
             pins=self._pins,
             find_owners_job=lambda: jobs.owners_job(self.job),
@@ -204,15 +207,11 @@ class ServiceStep(Step):
             yield "  no instance would restart"
 
     def change(self) -> Iterator[Applied]:
-        applied = None
-        if self.job is not None:
-            try:
-                applied = self._update(self.job)
-            except Unavailable:
-                if self._is_live(self.job):
-                    raise
+        if self.needs_new_admission and (self._plan or self.job is None):
+            self._admit(dry_run=False)
+        applied = self.job and self._update(self.job)
         if applied is None:
-            framework_id = jobs.submit(self.cluster, Submission("service", self._data))
+            framework_id = self.create(self._data)
             self._wanted = WantedVersion(framework_id, 0)
             applied = jobs.created("service", self.name, framework_id)
 
@@ -222,13 +221,19 @@ class ServiceStep(Step):
             applied["lines"].append(f"{hint}; to change that, set mem")
         yield applied
 
-    def _update(self, job: JobRow) -> Applied:
+    def _update(self, job: JobRow) -> Applied | None:
+        """Return None if the service was being removed, and has ended."""
+        assert self.claim is not None
         before = self._before
         shown = before
         if self._plan:
-            shown = instruct_service(self.cluster, job, instructions.Apply(self._data))
+            state = self.claim.apply(self.cluster, self._data)
+            if state is None:
+                return None
+            shown = state
             jobs.take_over(self.cluster, job)
             self._wanted = WantedVersion(job["framework_id"], int(shown["version"]))
+        self.claim.adopt(self.cluster)
         tell_if_scaled_to_zero(self.name, shown)
 
         applied = jobs.changed("service", job, before["spec"], shown["spec"])

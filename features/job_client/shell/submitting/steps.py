@@ -15,12 +15,16 @@ from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.variables import services_in_variables
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.progress import tell
+lazy from mesos_actor.features.job_client.shell.submitting.claims import Claim, Superseded
+lazy from mesos_actor.features.jobs.deployed import source_labels
+lazy from mesos_actor.features.jobs.hosting.submission import Submission
+lazy from mesos_actor.protocol.instructions import Source
 lazy from mesos_actor.protocol.rows import JsonObject
 lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 FRESH_S = 60.0
 """How long a step relies on its admission. The masters drop the folders and secrets that no job claims, so a step that
-has waited longer for its turn is compared and admitted again.
+has waited longer for its turn is admitted again.
 """
 
 
@@ -131,7 +135,11 @@ class Step(ABC):
         self.job: JobRow | None = None
         #: The names of the steps of its file that must be complete first.
         self.after: Sequence[str] = ()
-        self._compared_s = time.monotonic()
+        #: The version of its job that the deployment has seen last, from `compare` on.
+        self.claim: Claim | None = None
+        #: The file that its job is to name as its own. None if the definition is in no file.
+        self.source: Source | None = None
+        self._begun_s = time.monotonic()
 
     def needed_services(self) -> Sequence[str]:
         """Return the services without whose addresses the change cannot become complete."""
@@ -147,6 +155,9 @@ class Step(ABC):
     def plan(self) -> Iterator[Applied]:
         """Yield what `change` would do."""
 
+    def await_turn(self) -> None:  # noqa: B027 - only a batch has to
+        """Wait for whatever must have ended before the change."""
+
     @abstractmethod
     def change(self) -> Iterator[Applied]:
         """Begin the change, and yield what was done."""
@@ -156,12 +167,20 @@ class Step(ABC):
         failed."""
         return True
 
-    def refresh(self) -> None:
-        """Find and compare again, if earlier steps have taken long."""
-        if time.monotonic() - self._compared_s > FRESH_S:
-            survey = Survey(self.cluster, [self.name])
-            self.find(survey)
-            self.compare(survey, dry_run=False)
+    @property
+    def needs_new_admission(self) -> bool:
+        """Whether earlier steps have taken so long that the masters may have dropped what this one has sent."""
+        return time.monotonic() - self._begun_s > FRESH_S
+
+    def create(self, spec: JsonObject) -> str:
+        """Create the step's service or cron job, and return its id. Raises Superseded if somebody else has done so."""
+        assert self.kind in ("service", "cron")
+        try:
+            framework_id = jobs.submit(self.cluster, Submission(self.kind, spec, source_labels(self.source)))
+        except jobs.NameTaken:
+            raise Superseded(self.name, "created") from None
+        self.claim = Claim.of_new(framework_id, self.name)
+        return framework_id
 
     def planned(self, lines: Sequence[str]) -> Applied:
         """Return the record of a dry run."""

@@ -8,15 +8,14 @@ from typer import Argument, Option
 from mesos_actor.apps.cli.options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, FileVars, Subcommands
 from mesos_actor.apps.cli.output import Column, Row, fail, note, print_object, print_rows
 from mesos_actor.apps.terminal.listing import listing
+from mesos_actor.features.job_client.answers import cron_answer
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.finding.names import find_live_job
-from mesos_actor.features.jobs.summary import RESTORE_ADVICE
 from mesos_actor.protocol import instructions
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, id_number
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.suggestions import command
-from mesos_actor.protocol.task_state import HELD_BY_RESTORE, state_of_outcome
 from mesos_actor.runtime.connection import Connection, new_id
 lazy from mesos_actor.apps.cli.submission.apply import apply_as
 lazy from mesos_actor.features.job_client.file_kinds import FileKind
@@ -122,10 +121,7 @@ def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) 
 
 def trigger(name: Name, cluster: Connection = CLUSTER) -> None:
     """Start a run now, even if the cron job is suspended. Exits with status 1 if the overlap policy skips the run."""
-    run = _instruct(name, instructions.Trigger(), cluster)["runs"][-1]
-    if state_of_outcome(run["outcome"]) == "skipped":
-        fail(f"{name}: run {run['run']} {run['outcome']}")
-    print(f"{name}: run {run['run']} {'queued' if run.get('queued') else 'triggered'}")
+    _change(name, instructions.Trigger(), cluster)
 
 
 def backfill(
@@ -220,16 +216,12 @@ def give_up(
 
 def suspend(name: Name, cluster: Connection = CLUSTER) -> None:
     """Start no scheduled runs until `cron resume`. Active runs continue."""
-    _instruct(name, instructions.Suspend(), cluster)
-    print(f"{name}: suspended")
+    _change(name, instructions.Suspend(), cluster)
 
 
 def resume(name: Name, cluster: Connection = CLUSTER) -> None:
     """Follow the schedule again. Times that passed during the suspension are not run."""
-    job = _instruct(name, instructions.Resume(), cluster)
-    if job["state"] == HELD_BY_RESTORE:
-        raise InvalidInput(f"{name} is still {RESTORE_ADVICE}")
-    print(f"{name}: next run at {job['next']}")
+    _change(name, instructions.Resume(), cluster)
 
 
 def remove(name: Name, cluster: Connection = CLUSTER) -> None:
@@ -240,6 +232,10 @@ def remove(name: Name, cluster: Connection = CLUSTER) -> None:
 
 def _id_of(cluster: Connection, name: str) -> str:
     return str(cluster.ask(lambda client: find_live_job(client, name, "cron"))["framework_id"])
+
+
+def _change(name: str, instruction: instructions.AnyInstruction, cluster: Connection) -> None:
+    print(cron_answer(name, instruction, _instruct(name, instruction, cluster)))
 
 
 def _instruct(name: str, instruction: instructions.AnyInstruction, cluster: Connection) -> Row:

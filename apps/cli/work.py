@@ -9,6 +9,7 @@ from typer import Argument, BadParameter, Option
 from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.options import CLUSTER, OfJob, number_option, seconds_option
 from mesos_actor.apps.cli.output import fail, note, printable
+from mesos_actor.features.job_client import answers
 from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
 from mesos_actor.features.job_client.shell.finding.lookup import label
 from mesos_actor.features.job_client.shell.finding.names import find_task, resolve
@@ -18,7 +19,6 @@ from mesos_actor.features.job_client.shell.jobs import instruct, read
 from mesos_actor.features.jobs.summary import (
     RESTORE_ADVICE,
     has_ended,
-    instance_of,
     is_over,
     kind_of,
     state_of,
@@ -56,7 +56,7 @@ def cancel(
     for name, target in zip(names, cluster.ask(find), strict=True):  # a misspelt name ends nothing
         attempts = _meant_attempts(cluster, name, target.job)
         if not attempts:
-            print(printable(f"{label(target.job)} has ended already: {state_of(target.job)}"))
+            print(printable(answers.ended_answer(label(target.job), state_of(target.job))))
         elif target.part:
             _cancel_instance(cluster, target)
         else:
@@ -65,12 +65,10 @@ def cancel(
             cancelled += attempts
 
     for job in await_cancelled(cluster, cancelled):
-        if not is_over(job):
-            print(printable(f"{label(job)} is being cancelled; its tasks are still stopping"))
-        elif state_of(job) == "cancelled":
-            print(printable(f"{label(job)} is cancelled"))
+        if is_over(job) and state_of(job) != "cancelled":
+            print(printable(answers.ended_answer(label(job), state_of(job))))
         else:
-            print(printable(f"{label(job)} has ended already: {state_of(job)}"))
+            print(printable(answers.cancel_answer(label(job), is_stopping=not is_over(job))))
 
 
 def _meant_attempts(cluster: Connection, word: str, job: JobRow) -> list[JobRow]:
@@ -94,13 +92,12 @@ def _cancel_instance(cluster: Connection, target: JobTarget) -> None:
             f"{target.part} is a task of {label(job)}, which is not a batch; {advice}",
             Exit.WRONG_USE,
         )
-    told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
     for attempt in live_attempts(cluster, job):
         shown = instruct(cluster, attempt["framework_id"], instructions.Cancel(target.part))
-        if shown["state"] in told:
-            print(printable(f"{label(attempt)}: {shown['instance']} {told[shown['state']]}"))
+        if shown["state"] in answers.CANCELLED_INSTANCES:
+            print(printable(answers.instance_answer(label(attempt), target.part, shown)))
             return
-    print(printable(f"{label(job)}: {instance_of(target.part)} has ended already"))
+    print(printable(answers.instance_answer(label(job), target.part, {"state": "ended"})))
 
 
 Batches = Annotated[list[str], Argument(metavar="JOB…", help="Names, numbers or ids of batches.")]
@@ -292,4 +289,4 @@ def kill(
     cluster.request(
         KillByOperator(new_id(), task_id=found["task_id"], framework_id=found["framework_id"], grace_ms=grace_ms)
     )
-    print(printable(f"killing {found['task_id']}"))
+    print(printable(answers.kill_answer(found["task_id"])))

@@ -75,8 +75,11 @@ class OutputPipes:
             while rest:
                 rest = rest[os.write(pipe.file, rest) :]
         except OSError as error:
-            self._loss = error.strerror or "it cannot be written"
+            self._on_loss(error)
         return bool(data)
+
+    def _on_loss(self, error: OSError) -> None:
+        self._loss = error.strerror or "it cannot be written"
 
     def copy_rest(self) -> None:
         """Copy what the pipes hold."""
@@ -95,7 +98,7 @@ class OutputPipes:
             try:
                 os.close(file)
             except OSError as error:  # NFS tells of a full disk only now
-                self._loss = error.strerror or "it cannot be written"
+                self._on_loss(error)
         loss = self._loss
         self._loss = ""
         return loss

@@ -194,6 +194,7 @@ class PidNamespace:
             if self._user_id is not None:  # the sandbox, in which init may leave a warning, is that user's
                 linux_calls.syscall(_SYS_SETFSUID, self._user_id)
                 self._follow_waiter()  # the change has cancelled that
+            os.chdir("/")
             _drop_privileges("mesos-init", [self._inits_end.fileno()])
             confine_init()
             run_init(command, self._inits_end.fileno(), self._sandbox)
@@ -205,6 +206,8 @@ class PidNamespace:
             self._inits_end.close()
             if pipes:  # root's writes could fill the blocks that a file system reserves for it
                 os.seteuid(os.fstat(pipes[0].stream).st_uid)
+            else:
+                os.chdir("/")
             of_pipes = [descriptor for pipe in pipes for descriptor in pipe]
             _drop_privileges("mesos-waiter", [self._waiters_end.fileno(), *of_pipes])
             run_waiter(init, self._waiters_end.fileno(), self._command(), launcher, self._stop_signal, pipes)
@@ -235,7 +238,6 @@ def _drop_privileges(name: str, kept: Sequence[int]) -> None:
         if descriptor not in kept:
             os.dup2(nothing, descriptor)
     close_all_but(*kept)
-    os.chdir("/")
     linux_calls.set_name(name)
     linux_calls.prctl(linux_calls.PR_SET_DUMPABLE, 0)
     linux_calls.prctl(linux_calls.PR_SET_NO_NEW_PRIVS, 1)

@@ -16,7 +16,7 @@ from collections.abc import Container, Sequence
 from typing import NamedTuple, NoReturn
 
 from mesos_actor.isolation.launcher import leftovers
-from mesos_actor.isolation.launcher.output_note import add_warning
+from mesos_actor.isolation.launcher.output_note import add_warning, note_loss
 from mesos_actor.isolation.launcher.process_tree import descendants_of
 from mesos_actor.isolation.output_pipes import MAX_LAST_READS, PIPE_READ_BYTES
 from mesos_actor.runtime.system import syscalls as linux_calls
@@ -63,6 +63,34 @@ class OutputPipe(NamedTuple):
     """A socket on which the command can send another file for `stream` before its exec."""
 
 
+class _Output:
+    """Writes a command's output, in a helper that ends as the command does and works in its sandbox. The command goes
+    on after a write has failed, but does not succeed."""
+
+    def __init__(self) -> None:
+        self._loss: OSError | None = None
+
+    def write(self, file: int, data: bytes) -> None:
+        try:
+            while data:
+                data = data[os.write(file, data) :]
+        except OSError as error:
+            self._loss = error
+
+    def copy(self, pipes: Sequence[OutputPipe], max_reads: int) -> None:
+        """Copy what is in the pipes to their streams."""
+        for pipe in pipes:
+            with contextlib.suppress(BlockingIOError):  # the pipe is empty
+                for _ in range(max_reads):
+                    self.write(pipe.stream, os.read(pipe.reader, PIPE_READ_BYTES))
+
+    def end_with(self, status: int) -> NoReturn:
+        """End with the command's wait status, unless that would hide a loss."""
+        if self._loss and not note_loss(self._loss) and not status:
+            os._exit(os.EX_IOERR)
+        _end_with(status)
+
+
 def run_init(command: int, waiter: int, sandbox: str) -> NoReturn:
     """Reap until the process `command` has ended, and write its wait status to the socket `waiter`. After a SIGTERM
     from outside the namespace, which must be blocked, also wait for all other processes.
@@ -99,7 +127,8 @@ def run_waiter(
     init: int, from_init: int, command: int, launcher: int, stop_signal: int, pipes: Sequence[OutputPipe]
 ) -> NoReturn:
     """Forward signals to the pidfd `command` until the process `init` has ended. Then end with the status that it has
-    written to the socket `from_init`, or else with its own. PASSED_ON and SIGCHLD must be blocked."""
+    written to the socket `from_init`, or else with its own. PASSED_ON and SIGCHLD must be blocked. With `pipes`,
+    the working directory must be the sandbox."""
     os.set_blocking(from_init, False)
     _forbid_core_dump()
     awaited = (*PASSED_ON, signal.SIGCHLD)
@@ -111,9 +140,10 @@ def run_waiter(
         poll.register(pipe.reader, select.POLLIN)
         poll.register(pipe.redirections, select.POLLIN)
 
+    output = _Output()
     while True:
         ready = dict(poll.poll())
-        _serve_pipes(pipes, ready, poll)
+        _serve_pipes(pipes, ready, poll, output)
         received = signal.sigtimedwait(awaited, 0) if signals in ready else None
         if received is None:
             continue
@@ -122,9 +152,9 @@ def run_waiter(
         if received.si_signo == signal.SIGCHLD:
             pid, status = os.waitpid(init, os.WNOHANG)
             if pid:
-                copy_output(pipes, MAX_LAST_READS)
+                output.copy(pipes, MAX_LAST_READS)
                 told = _read(from_init)
-                _end_with(STATUS.unpack(told)[0] if told else status)
+                output.end_with(STATUS.unpack(told)[0] if told else status)
         elif is_stop or received.si_pid != launcher:
             _forward(stop_signal if is_stop else received.si_signo, command, from_init)
 
@@ -137,24 +167,16 @@ def _forward(number: int, command: int, to_init: int) -> None:
             pidfd_send_signal(command, number)
 
 
-def _serve_pipes(pipes: Sequence[OutputPipe], ready: Container[int], poll: select.poll) -> None:
+def _serve_pipes(pipes: Sequence[OutputPipe], ready: Container[int], poll: select.poll, output: _Output) -> None:
     for pipe in pipes:
         if pipe.reader in ready or pipe.redirections in ready:
-            copy_output([pipe], max_reads=1)
+            output.copy([pipe], max_reads=1)
 
         if pipe.redirections in ready:
             poll.unregister(pipe.redirections)
             with socket.socket(fileno=pipe.redirections) as command:  # it waits until this is closed
                 for _, _, data in command.recvmsg(1, socket.CMSG_LEN(DESCRIPTOR.size))[1]:
                     os.dup2(DESCRIPTOR.unpack(data)[0], pipe.stream)
-
-
-def copy_output(pipes: Sequence[OutputPipe], max_reads: int) -> None:
-    """Copy what is in the pipes to their streams."""
-    for pipe in pipes:
-        with contextlib.suppress(OSError):  # the pipe is empty, or a full disk loses output as for other tasks
-            for _ in range(max_reads):
-                os.write(pipe.stream, os.read(pipe.reader, PIPE_READ_BYTES))
 
 
 def run_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
@@ -165,6 +187,7 @@ def run_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
     _forbid_core_dump()
     signals = linux_calls.signal_descriptor(struct.pack("Q", forwards_sigterm << signal.SIGTERM - 1))
     poll = select.poll()
+    output = _Output()
     typed = b""
     for descriptor in (signals, pidfd_open(command)):
         poll.register(descriptor, select.POLLIN)
@@ -175,15 +198,15 @@ def run_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
         if typed := typed or _read(INPUT):
             with contextlib.suppress(BlockingIOError):
                 typed = typed[os.write(master, typed) :]
-        _show(master)
+        _show(master, output)
         if _read(signals):
             os.kill(command, signal.SIGTERM)
         pid, status = os.waitpid(command, os.WNOHANG)
         if pid:
             for _ in range(MAX_LAST_READS):
-                if not _show(master):
+                if not _show(master, output):
                     break
-            _end_with(status)
+            output.end_with(status)
 
 
 def _read(descriptor: int) -> bytes:
@@ -193,11 +216,10 @@ def _read(descriptor: int) -> bytes:
         return b""
 
 
-def _show(master: int) -> bool:
+def _show(master: int, output: _Output) -> bool:
     """Copy a piece of the terminal's output. Returns whether there was any."""
-    if shown := _read(master):
-        with contextlib.suppress(OSError):  # as for other tasks, a full disk only loses output
-            os.write(OUTPUT, shown)
+    shown = _read(master)
+    output.write(OUTPUT, shown)
     return bool(shown)
 
 

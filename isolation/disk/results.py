@@ -16,7 +16,7 @@ from mesos_actor.protocol.messages.containers import STREAMS, FileList
 
 MAX_DEPTH = 50
 """The depth from which a directory counts as a result, whatever it holds."""
-_OWN_FILE = re.compile(r"\.(stdout|stderr)\.(direct|layout|head|part[0-9a-f]{8})|\.warnings|\.output\.capacity")
+_OWN_FILE = re.compile(r"\.(stdout|stderr)\.(direct|layout|head|part[0-9a-f]{8})|\.warnings|\.output\.(capacity|lost)")
 _ROTATED = re.compile(r"(stdout|stderr)\.[0-9]+")
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 

@@ -2,11 +2,13 @@
 
 The exit status is available if the kernel reports it through a pidfd (Linux 6.15) and the new parent reaps the process;
 otherwise it is reported as unknown. This module scans all of /proc, which is expensive but needed only after a launcher
-was killed. Standard library only: the launcher imports this.
+was killed. The process that copies a container's output is watched in the same way. Standard library only: the launcher
+imports this.
 
 Source: PIDFD_GET_INFO in the kernel's include/uapi/linux/pidfd.h.
 """
 
+import contextlib
 import fcntl
 import os
 import signal
@@ -14,9 +16,10 @@ import struct
 import time
 from collections.abc import Callable
 
+from mesos_actor.isolation.confinement.wait_loops import FAILED
 from mesos_actor.isolation.launcher import cgroup_members
 from mesos_actor.isolation.launcher import process_tree as tree
-from mesos_actor.isolation.launcher.container import Container, signal_one
+from mesos_actor.isolation.launcher.container import RELAY_KILLED, Container, signal_one
 from mesos_actor.isolation.launcher.wire import TEXT_DIED_STARTING, TEXT_HOST_RESTARTED, TEXT_LAUNCHER_DIED
 from mesos_actor.runtime.system.portable_calls import pidfd_open
 
@@ -46,6 +49,9 @@ if the parent never reaps, like process 1 of some containers."""
 _WITHOUT_PIDFD_S = 1.0
 """Polling interval for a main process when no descriptor is available for a pidfd."""
 
+_COPIERS_S = 1.0
+"""Polling interval for the processes that copy the containers' output."""
+
 
 class Adoption:
     """Tracks the running containers that a launcher has adopted from its predecessor, and calls `end(container)` when
@@ -60,6 +66,10 @@ class Adoption:
         self.pidfds: dict[int, Container] = {}
         #: pidfd of an exited, unreaped process -> deadline for reaping.
         self._unreaped: dict[int, float] = {}
+        #: Container -> the pidfd of its `copier`, or -1.
+        self._copiers: dict[Container, int] = {}
+        #: Container whose copier has exited -> deadline for reaping.
+        self._unreaped_copiers: dict[Container, float] = {}
         #: Monotonic time of the next scan for processes of terminating containers.
         self.look_again_at: float | None = None
 
@@ -86,6 +96,7 @@ class Adoption:
             self._open[container.id] = container
             if not container.main_gone:
                 self._watch(container)
+                self._watch_copier(container)
             if container.main_gone:
                 self._settle(container)
 
@@ -112,6 +123,51 @@ class Adoption:
             self.pidfds[container.pidfd] = container
         else:
             self._main_is_gone(container)
+
+    def _watch_copier(self, container: Container) -> None:
+        if container.copier[0]:
+            self._copiers[container] = -1
+            with contextlib.suppress(OSError):  # then its exit status stays unknown
+                self._copiers[container] = pidfd_open(container.copier[0])
+            self._check_copier(container)
+
+    def _check_copier(self, container: Container) -> None:
+        """Kill a running command whose output nobody copies any more, unless it has closed its streams itself."""
+        pid, last_ticks = container.copier
+        stat = tree.stat_of(pid)
+        if stat is not None and stat.start_ticks <= last_ticks:
+            now = time.monotonic()
+            if stat.alive or now < self._unreaped_copiers.setdefault(container, now + REAPED_WITHIN_S):
+                self._rescan(_COPIERS_S)
+                return
+
+        if not self._is_main(container, tree.stat_of(container.pid)):
+            return
+        if self._take_copiers_code(container) == 0:
+            container.copier = (0, 0)
+        else:
+            container.output_loss = RELAY_KILLED
+            self.signal(container, signal.SIGKILL)
+
+    def _take_copiers_code(self, container: Container) -> int | None:
+        """Stop watching the container's copier, and return its exit code if that is known."""
+        self._unreaped_copiers.pop(container, None)
+        descriptor = self._copiers.pop(container, -1)
+        if descriptor < 0:
+            return None
+        try:
+            status = wait_status(descriptor)
+        except OSError:
+            return None
+        finally:
+            os.close(descriptor)
+        return None if status is None else os.waitstatus_to_exitcode(status)
+
+    def note_copiers_end(self, container: Container) -> None:
+        """At a container's end: note if its copier has failed. A runner that outlives its launcher ends with FAILED."""
+        code = self._take_copiers_code(container)
+        if code and code != FAILED:
+            container.output_loss = os.strerror(code) if code > 0 else RELAY_KILLED
 
     @staticmethod
     def _is_main(container: Container, stat: tree.Stat | None) -> bool:
@@ -156,6 +212,8 @@ class Adoption:
         self.look_again_at = None
         for descriptor in list(self._unreaped):
             self._read_exit_status(descriptor)
+        for container in list(self._copiers):
+            self._check_copier(container)
         for container in list(self._open.values()):
             if container.main_gone:
                 self._settle(container)

@@ -2,8 +2,8 @@
 
 Each record is an array that starts with its kind and, except for `boot`, the container id:
 `boot` id · `intent` cwd [cgroup] [fed] · `fed` · `started` pid first_ticks last_ticks · `kill` grace_ms · `main` code ·
-`relays` · `stops` signal · `exited` code killed text · `forget`. `intent` is written before the spawn, so a launcher
-crash cannot leave an unrecorded process. Standard library only: the launcher imports this.
+`relays` · `stops` signal · `copier` pid last_ticks · `exited` code killed text · `forget`. `intent` is written before
+the spawn, so a launcher crash cannot leave an unrecorded process. Standard library only: the launcher imports this.
 
 The launcher owns the pipe to a command's standard input because it outlives the agent: the command sees no EOF when the
 agent restarts, and the sender resumes at the counted offset. Nothing is buffered; the sender resends what did not fit.
@@ -37,6 +37,7 @@ PATIENCE_S = 0.005
 """How long a write to a guarded pipe is awaited. The sender learns of a later one when it sends the data again."""
 
 ENDED_WITH_LAUNCHER = "the launcher that held its standard input has died, so the input was cut short"
+RELAY_KILLED = "its relay was killed"
 NO_INPUT = "it was launched without a standard input that can be written to"
 
 
@@ -179,6 +180,10 @@ class Container:
         #: Started by a former launcher, so it is not our child.
         self.adopted = False
         self.pidfd = -1
+        #: The relay or runner that copies its output, and the latest time of that process's start; (0, 0): none.
+        self.copier: tuple[int, int] = (0, 0)
+        #: Why some of its output is lost.
+        self.output_loss = ""
         #: Whether a kill was asked for, even if it came too late for the command to count as `killed`.
         self.is_end_wanted = False
         #: Whether only the main process gets TERM, because it relays the container's own stop signal to the command.
@@ -245,12 +250,15 @@ class Container:
             "used": self.used,
         }
 
-    def note_lost_output(self, cause: str) -> None:
-        """If there is a `cause`, add a note, and take a success away."""
-        if cause:
-            self.note(f"some of its output is lost: {cause}")
-            if self.code == 0:
-                self.code = None
+    def note_lost_output(self) -> None:
+        """At the end: if output is lost, add a note, and take a success away."""
+        if not self.output_loss:
+            return
+        self.note(f"some of its output is lost: {self.output_loss}")
+        # Such an end is no failure of the command's own.
+        has_ended_with_relay = self.output_loss == RELAY_KILLED and self.code in (-signal.SIGKILL, -signal.SIGPIPE)
+        if self.code == 0 or (has_ended_with_relay and not self.killed):
+            self.code = None
 
     def note(self, text: str) -> bool:
         """Add a note to the exit report. Returns whether it is new."""
@@ -272,6 +280,8 @@ class Container:
             yield ["exited", self.id, self.code, self.killed, self.text, *self.used]
             return
         yield ["started", self.id, self.pid, *self.times]
+        if self.copier[0]:
+            yield ["copier", self.id, *self.copier]
         if self.relays:
             yield ["relays", self.id]
         if self.stop_signal:
@@ -318,6 +328,8 @@ def _apply(container: Container, kind: str, rest: list[Any]) -> None:
     elif kind == "kill":
         container.killed = True
         container.deadline = time.monotonic() + rest[0] / 1000
+    elif kind == "copier":
+        container.copier = (rest[0], rest[1])
     elif kind == "relays":
         container.relays = True
     elif kind == "stops":

@@ -14,6 +14,10 @@ NOTE_NAMES = {"stdout": ".stdout.direct", "stderr": ".stderr.direct"}
 """The names of the files in the sandbox that say where each stream goes directly."""
 WARNINGS_NAME = ".warnings"
 """The name of the file in the sandbox that holds our warnings about a task."""
+LOSS_LINK = ".output.lost"
+"""The name of a symbolic link in the sandbox, whose text is the errno of a write of the task's output that has failed.
+Unlike a file, a link usually fits on a full disk. Unlike an exit status, it reaches a later launcher too.
+"""
 
 
 def describe_file(path: str, descriptor: int, startup_s: float = 0) -> bytes:
@@ -36,6 +40,23 @@ def write_note(env: Mapping[str, str], stream: str, path: str, descriptor: int, 
 def add_warning(sandbox: str, text: str) -> None:
     """Add a warning that is shown to the readers of the task's output. Raises OSError."""
     _write(sandbox, WARNINGS_NAME, os.O_APPEND, os.fsencode(f"{text}\n"))
+
+
+def note_loss(error: OSError, sandbox: str = ".", dir_fd: int | None = None) -> bool:
+    """Tell the launcher that some of a task's output could not be written. Returns whether that has worked."""
+    try:
+        os.symlink(str(error.errno or errno.EIO), f"{sandbox}/{LOSS_LINK}", dir_fd=dir_fd)
+    except OSError as refusal:
+        return refusal.errno == errno.EEXIST
+    return True
+
+
+def find_loss(sandbox: str) -> str:
+    """Return the cause that `note_loss` has left; empty if there is none."""
+    for top in {sandbox, files_of(sandbox)}:
+        with suppress(OSError, ValueError, OverflowError):  # usually there is no link
+            return os.strerror(int(os.readlink(f"{top}/{LOSS_LINK}")))
+    return ""
 
 
 def _write(sandbox: str, name: str, flags: int, data: bytes) -> None:

@@ -20,7 +20,8 @@ from collections.abc import Iterator
 from typing import NamedTuple, NoReturn
 
 from mesos_actor.isolation.launcher.cgroup_members import write_file
-from mesos_actor.isolation.launcher.container import Container
+from mesos_actor.isolation.launcher.container import RELAY_KILLED, Container
+from mesos_actor.isolation.launcher.output_note import find_loss, note_loss
 from mesos_actor.isolation.launcher.process_names import RELAY_NAME
 from mesos_actor.isolation.launcher.program import UNLIMITED_BYTES, Program
 from mesos_actor.isolation.launcher.spawn import close_descriptors
@@ -102,6 +103,7 @@ def _relay(streams: list[_Stream], sandbox: int, capacity_bytes: int, finish: in
                 _copy(stream, is_last)
             except OSError as error:
                 failure = error.errno or errno.EIO
+                note_loss(error, dir_fd=sandbox)
                 is_last |= capacity_bytes != UNLIMITED_BYTES
             if is_last:
                 os.close(stream.pipe)
@@ -177,7 +179,6 @@ class OutputRelays:
         #: The relays that are still awaited.
         self._pids: dict[Container, int] = {}
         self._deadlines_s: dict[Container, float] = {}
-        self._losses: dict[Container, str] = {}
 
     @contextlib.contextmanager
     def start(self, container: Container, program: Program) -> Iterator[int]:
@@ -202,6 +203,10 @@ class OutputRelays:
         self.containers[pid] = container
         self._pids[container] = pid
 
+    def pid_of(self, container: Container) -> int:
+        """Return the container's relay; 0 if it has none any more."""
+        return self._pids.get(container, 0)
+
     def finish(self, container: Container) -> bool:
         """Have the relay of a container without processes empty its pipes. Returns whether nothing is left to await."""
         pid = self._pids.get(container)
@@ -220,13 +225,14 @@ class OutputRelays:
         self._deadlines_s.pop(container, None)
         code = os.waitstatus_to_exitcode(wait_status)
         if self._pids.pop(container, None) and code:
-            self._losses[container] = os.strerror(code) if code > 0 else "its relay was killed"
+            container.output_loss = os.strerror(code) if code > 0 else RELAY_KILLED
         return container
 
     def on_ended(self, container: Container) -> None:
         """Kill a relay that is left. A container whose output is incomplete gets a note, and does not succeed."""
         self._kill(container)
-        container.note_lost_output(self._losses.pop(container, ""))
+        container.output_loss = container.output_loss or find_loss(container.cwd)
+        container.note_lost_output()
 
     def next_time(self) -> float | None:
         """When `take_overdue` is due."""
@@ -237,7 +243,7 @@ class OutputRelays:
         overdue = [container for container, deadline_s in self._deadlines_s.items() if deadline_s <= now_s]
         for container in overdue:
             self._kill(container)
-            self._losses[container] = f"it could not be written within {FINISH_S:.0f} s"
+            container.output_loss = f"it could not be written within {FINISH_S:.0f} s"
         return overdue
 
     def _kill(self, container: Container) -> None:

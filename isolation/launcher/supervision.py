@@ -14,7 +14,8 @@ The rules:
    still running for a process that got the stop signal.
 4. A status is reported only after it is written to the log. A dead launcher's containers are adopted (adoption.py).
 5. In a reused container (reuse/), a runner stands in for us as the parent and subreaper, until it ends.
-6. The exit of a container with an output relay (output_relay.py) waits until the relay has emptied its pipes.
+6. The exit of a container with an output relay (output_relay.py) waits until the relay has emptied its pipes. A
+   container whose relay dies is killed, since all its further output would be lost.
 
 `Starts` has the children that have not executed their programs yet. A task can delay its child for any time: by a low
 CPU limit, a FIFO in place of its output file, or SIGSTOP from another of its user's processes. So the launcher waits
@@ -40,6 +41,7 @@ from mesos_actor.isolation.launcher.adoption import Adoption
 from mesos_actor.isolation.launcher.container import (
     ENDED_WITH_LAUNCHER,
     NO_INPUT,
+    RELAY_KILLED,
     Container,
     InputPipe,
     replay,
@@ -212,6 +214,7 @@ class Watcher:
             return
 
         self._record_start(container, pid)
+        self._record_copier(container, self._output_relays.pid_of(container))
         self.starts.add(container, report)
         self.on_reports(PATIENCE_S)
 
@@ -224,18 +227,26 @@ class Watcher:
         container.strays.discard(pid)
         self._log.add(["started", container.id, pid, *container.times])
 
+    def _record_copier(self, container: Container, pid: int) -> None:
+        """Log which process copies the container's output, for a later launcher to watch."""
+        if pid != container.copier[0]:
+            container.copier = (pid, tree.boot_ticks() + 1)
+            self._log.add(["copier", container.id, *container.copier])
+
     def on_answers(self) -> None:
         """Handle what the reused containers report. `reap` must follow."""
         for (container, program), (kind, *values) in self.reused.answers():
             if kind == STARTED:
                 self._record_start(container, values[0])
+                if program.output_capacity_bytes and container.runner != container.pid:
+                    self._record_copier(container, container.runner)
                 self.answer_again(container)
                 if container.killed:  # while it was starting, so it gets no grace period
                     self.kill(container, 0)
             elif kind == EXITED:
                 self._mains.pop(container.pid, None)
                 container.code, cpu_us, peak_bytes, file_io_bytes, *loss = values
-                container.note_lost_output("".join(loss))
+                container.output_loss = "".join(loss)
                 container.add_usage(cpu_us, self._child_peaks.own_bytes(peak_bytes), file_io_bytes)
                 container.main_gone = True
                 if container.cgroup or container.strays:  # a stop hook is our child, not the runner's
@@ -334,8 +345,7 @@ class Watcher:
                 break
             somebody = True
             if pid in self._output_relays.containers:
-                relayed = self._output_relays.on_reaped(pid, status)
-                self._changed.setdefault(relayed.id, relayed)
+                self._after_relay(self._output_relays.on_reaped(pid, status))
                 continue
 
             is_shared = pid in self.reused.helpers  # its usage includes that of earlier tasks
@@ -359,6 +369,15 @@ class Watcher:
         if somebody or self._changed:
             self._settle()
 
+    def _after_relay(self, container: Container) -> None:
+        self._changed.setdefault(container.id, container)
+        if container.main_gone or container.ended or not container.pid:
+            return
+        if container.output_loss == RELAY_KILLED:
+            self._signal_family(container, signal.SIGKILL)
+        elif not container.output_loss:  # the command has closed its streams
+            self._record_copier(container, 0)
+
     def _take_main(self, pid: int) -> Container | None:
         """Return the container that gets the exit status of this reaped child, if any."""
         if self.reused.helpers:
@@ -369,6 +388,10 @@ class Watcher:
                     self._output_relays.take_over(container, program, escrow)
                 except SpawnError as error:
                     self._say(f"{container.id}: {error}")
+                    container.output_loss = RELAY_KILLED
+                    self._after_relay(container)
+                else:
+                    self._record_copier(container, self._output_relays.pid_of(container))
             self.reused.drop_ended()
             if served is not None and not (served.pid or served.main_gone or served.ended):
                 return served  # its command may have run, so it must not be started again
@@ -439,6 +462,7 @@ class Watcher:
             container.note(ENDED_WITH_LAUNCHER)
         if container.adopted:
             await_adopted(container)
+            self.adoption.note_copiers_end(container)
         self._output_relays.on_ended(container)
         if container.leftovers:  # only now, when none of the task's processes can hold a lock in its sandbox
             self._warn(container, leftovers.describe(container.leftovers))

@@ -14,6 +14,7 @@ import socket
 import struct
 from collections.abc import Container
 
+from mesos_actor.isolation.launcher.output_note import note_loss
 from mesos_actor.isolation.launcher.process_names import RELAY_NAME
 from mesos_actor.isolation.output_pipes import OutputPipes
 from mesos_actor.runtime.system import syscalls as linux_calls
@@ -24,6 +25,8 @@ class RunnerPipes(OutputPipes):
 
     def __init__(self) -> None:
         super().__init__()
+        self.sandbox = ""
+        """That of the present task, as the runner sees it."""
         self.exits = linux_calls.signal_descriptor(struct.pack("Q", 1 << (signal.SIGCHLD - 1)))
         self._to_escrow, self.escrow = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self.descriptors = (self.exits, self._to_escrow.fileno(), self.escrow.fileno())
@@ -32,6 +35,10 @@ class RunnerPipes(OutputPipes):
         super().insert()
         if self.pipes:
             socket.send_fds(self._to_escrow, [b"f"], [end for pipe in self.pipes for end in (pipe.reader, pipe.file)])
+
+    def _on_loss(self, error: OSError) -> None:
+        super()._on_loss(error)
+        note_loss(error, self.sandbox)  # the runner does not report every exit itself
 
     def finish(self) -> str:
         self._empty_escrow()

@@ -61,7 +61,7 @@ def serve(first: Program, parked: str, launcher: socket.socket, keeper: socket.s
                 pid = _start_on_processors(program, streams, init, pipes)
 
         if init is not None:
-            _follow_as_init(pid, program, init, pipes, traces, launcher, keeper)
+            _follow_as_init(pid, init, pipes, traces, launcher, keeper)
         elif not _follow(pid, program, pipes, traces, launcher, keeper, is_first=is_first):
             return
         if has_mount_namespace(first):
@@ -103,7 +103,6 @@ def _follow(
 
 def _follow_as_init(
     pid: int,
-    program: Program,
     init: Init,
     pipes: RunnerPipes,
     traces: Traces,
@@ -120,7 +119,7 @@ def _follow_as_init(
         if not traces.exist():
             loss = pipes.finish()
             if _ask_for_release(keeper):
-                launcher.send(pack([EXITED, *result, *([loss] if loss and program.output_capacity_bytes else ())]))
+                launcher.send(pack([EXITED, *result, *([loss] if loss else ())]))
                 return
     init.end(pid)
 
@@ -196,6 +195,7 @@ def _start(program: Program, streams: list[int], init: Init | None, pipes: Runne
     redirect(program.output_files, program.env, lease=program.lease)
     spawn.check_lease_for(file, program.lease)
     if program.output_capacity_bytes or program.confine.get("output_pipes"):
+        pipes.sandbox = program.env.get("MESOS_SANDBOX", program.cwd)
         pipes.insert()
     if init is not None:
         init.prepare(program)

@@ -211,8 +211,9 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     """Limit on tasks that wait for one executor to register; further ones are DROPPED."""
     disk_low_bytes: int = 1 << 30
     """Minimum free space on the work directory's file system (on a small file system, a twentieth of its size). With
-    less free space, an agent accepts no tasks and makes space: caches go first, then old sandboxes, and last unfetched
-    results or running tasks. The condition clears at twice this value."""
+    less free space, an agent accepts no tasks and makes space: caches go first, then a task that fills the disk beyond
+    its share, then old sandboxes, and last unfetched results or other tasks. The condition clears at twice this
+    value."""
     health_check_interval_ms: int = 60_000
     """The pause between two runs of the program `health_check`."""
     health_check_timeout_ms: int = 60_000

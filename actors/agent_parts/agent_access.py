@@ -34,8 +34,13 @@ def with_team_defaults(resources: Resources, owner: str, access: Access, setting
         resources += Resources.of(cpus="0.001")
     if settings.isolation == "process" or resources.disk_bytes() or not (total.disk_bytes() and total.mem_bytes()):
         return resources
-    share_mib = total.disk_bytes() * resources.mem_bytes() // total.mem_bytes() >> 20
-    return resources + Resources.of(disk=max(share_mib, MIN_DEFAULT_DISK_MIB))
+    return resources + Resources.of(disk=default_disk_mib(resources, total))
+
+
+def default_disk_mib(resources: Resources, total: Resources) -> int:
+    """Return the share of a container that requests no `disk`, on an agent that offers `total`."""
+    share_mib = total.disk_bytes() * resources.mem_bytes() // max(1, total.mem_bytes()) >> 20
+    return max(share_mib, MIN_DEFAULT_DISK_MIB)
 
 
 def ports_of(tasks: Iterable[Task]) -> Ranges:

@@ -1,8 +1,8 @@
 """Disk pressure: while the disk of its work directory is full, the agent frees space and accepts no new tasks.
 
 The port `sandbox` decides what goes (protocol/retention.py). It is first asked without the sizes of the running tasks,
-which take long to measure. If no sandbox can go, the tasks are measured, and the port is asked again. Requests to the
-ports do not wait for the agent's pending writes, because those writes need the space that the requests free.
+which take long to measure. If the caches do not suffice, the tasks are measured, and the port is asked again. Requests
+to the ports do not wait for the agent's pending writes, because those writes need the space that the requests free.
 
 A launch can run out of space on a disk that does not count as full. Then the port is asked as well, and if it has made
 space, the task is reported as dropped, so that its job launches it again.
@@ -13,6 +13,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Context, handles
+from mesos_actor.actors.agent_parts.agent_access import default_disk_mib
 from mesos_actor.actors.agent_parts.client_requests import SANDBOX
 from mesos_actor.actors.agent_parts.launches import CONTAINERIZER
 from mesos_actor.actors.agent_parts.workload import Executor, TaskRun, Workload
@@ -20,8 +21,16 @@ from mesos_actor.actors.composition import on_event
 from mesos_actor.actors.conditions import Conditions
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, local
-from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, KillContainer, MakeRoom, RoomMade
+from mesos_actor.protocol.messages.containers import (
+    ContainerExited,
+    ContainerFailed,
+    GarbageCollected,
+    KillContainer,
+    MakeRoom,
+    RoomMade,
+)
 from mesos_actor.protocol.messages.disk import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
+from mesos_actor.protocol.resources.bundle import MIB
 from mesos_actor.protocol.senders import Sender
 
 DISK = local("disk")
@@ -57,12 +66,13 @@ class DiskPressure:
         #: The latest report. An empty `lacking` means that there is enough space.
         self.space = DiskSpace(0, 0)
         self.low_bytes = settings.disk_low_bytes
+        self._settings = settings
         self._workload = workload
         self._conditions = conditions
         self._on_removed = on_removed
         self._report_failure = report_failure
         self._unfetched = unfetched
-        #: The request that the port has not answered yet.
+        #: The request that the port has not answered yet, or for which the tasks are being measured.
         self._request: MakeRoom | None = None
         #: The container that is being terminated to free space.
         self._ending: tuple[FrameworkId, ContainerId] | None = None
@@ -91,23 +101,21 @@ class DiskPressure:
             return
 
         if not was_full:
-            self._is_measuring = self._must_measure = False
+            self._must_measure = False
             self._not_before_us = 0
             self._conditions.report(ctx, CONDITION, f"{message.text}; the agent makes space", blocks_launches=True)
         self._take_next_step(ctx)
 
     def _take_next_step(self, ctx: Context) -> None:
         is_killing = self._ending is not None and self._ending[1] in self._workload.containers
-        if is_killing or self._request is not None or self._is_measuring or ctx.now_us < self._not_before_us:
-            return
-
-        if self._must_measure:
-            self._is_measuring = True
-            sandboxes = tuple((entry.framework_id, name) for name, entry in self._workload.containers.items())
-            ctx.send_at_once(DISK, MeasureSandboxes(sandboxes))
+        if is_killing or self._request is not None or ctx.now_us < self._not_before_us:
             return
 
         request = self._request_for_full_disk()
+        if self._must_measure:
+            self._measure(ctx, request)
+            return
+
         if self._ending is not None and self._ending[1] not in self._workload.sandboxes_in_use():
             request = replace(request, discard=(self._ending,))
         self._ending = None
@@ -122,21 +130,44 @@ class DiskPressure:
         self._request = replace(request, keep=self._workload.sandboxes_in_use(), unfetched=self._unfetched())
         ctx.send_at_once(SANDBOX, self._request)
 
+    def _measure(self, ctx: Context, request: MakeRoom) -> None:
+        """Measure the running tasks, and then send the request with their sizes."""
+        self._request = request
+        self._is_measuring = True
+        sandboxes = tuple((entry.framework_id, name) for name, entry in self._workload.containers.items())
+        ctx.send_at_once(DISK, MeasureSandboxes(sandboxes))
+
+    @on_event("garbage_collected")
+    def keep_headroom(self, ctx: Context, collected: GarbageCollected) -> None:
+        if collected.headroom_bytes and self._request is None and not self.full:
+            self._measure(ctx, MakeRoom(collected.headroom_bytes, is_for_headroom=True))
+
     @handles(SandboxSizes, sender=Sender.PORT)
     def on_sizes(self, ctx: Context, _sender: Address, message: SandboxSizes) -> None:
-        """Ask the port again, now with the running tasks, if the disk is still full."""
+        """Ask the port with the running tasks' sizes, if space is still wanted."""
         was_measuring, self._is_measuring = self._is_measuring, False
-        if not was_measuring or not self.full or self._request is not None:
+        request = self._request
+        if not was_measuring or request is None:
             return
 
-        request = self._request_for_full_disk()
+        if self.full and not request.is_for_launch:
+            request = self._request_for_full_disk()
+        elif not (request.is_for_launch or request.is_for_headroom):
+            self._request = None
+            if self._launch_needs_space:
+                self._ask_for_launch(ctx)
+            return
+
         self._sizes = {size.container_id: size for size in message.sizes}
-        excesses = tuple(
-            (name, size.inodes if request.counts_inodes else size.used_bytes - self._requested_bytes(name))
-            for name, size in self._sizes.items()
-            if name in self._workload.containers
-        )
-        self._send(ctx, replace(request, excesses=excesses))
+        excesses = []
+        overuses = []
+        for name, size in self._sizes.items():
+            if name in self._workload.containers:
+                excess, overuse = (size.inodes, size.inodes) if request.counts_inodes else self._bytes_above(size)
+                excesses.append((name, excess))
+                if overuse > 0:
+                    overuses.append((name, overuse))
+        self._send(ctx, replace(request, excesses=tuple(excesses), overuses=tuple(overuses)))
 
     @handles(RoomMade, sender=Sender.PORT)
     def on_space_made(self, ctx: Context, _sender: Address, message: RoomMade) -> None:
@@ -148,13 +179,16 @@ class DiskPressure:
 
         if message.has_freed:
             self._freed_us = ctx.now_us
+        if message.needs_sizes:
+            self._measure(ctx, replace(request, discard=()))
+            return
         if request.is_for_launch:
             self._end_failed_fetches(ctx)
             ctx.send_at_once(DISK, LookAtDisk())
             return
 
         # Shrunk caches do not count: a task could refill its own for ever, and so never be measured.
-        self._must_measure = not (message.removed or message.to_kill)
+        self._must_measure = not (message.removed or message.to_kill or request.is_for_headroom)
         if self.full and message.to_kill in self._workload.containers and message.to_kill in self._sizes:
             self._kill(ctx, self._sizes[message.to_kill])
         elif self.full and self._must_measure and request.excesses is not None:
@@ -168,7 +202,7 @@ class DiskPressure:
     def _kill(self, ctx: Context, writer: SandboxSize) -> None:
         name = writer.container_id
         self._ending = (self._workload.containers[name].framework_id, name)
-        text = f"{self.space.text}, and nothing else here had written as much: {writer.text}"
+        text = f"{self.space.text}, and no other task here was as far above its share of the disk: {writer.text}"
         ctx.warn("biggest_writer_ended", container=name, text=text)
         ctx.send_at_once(CONTAINERIZER, KillContainer(name, 0, "disk", text))
 
@@ -181,10 +215,12 @@ class DiskPressure:
         if has_succeeded and self._ending is not None and self._ending[1] == exited.container_id:
             self._ending = None
 
-    def _requested_bytes(self, name: ContainerId) -> int:
-        entry = self._workload.containers[name]
+    def _bytes_above(self, size: SandboxSize) -> tuple[int, int]:
+        """Return how far a running container is above its disk request, and above its share."""
+        entry = self._workload.containers[size.container_id]
         resources = entry.total.now()[0] if isinstance(entry, Executor) else entry.task.resources
-        return resources.disk_bytes()
+        share_bytes = resources.disk_bytes() or default_disk_mib(resources, self._settings.resources) * MIB
+        return size.used_bytes - resources.disk_bytes(), size.used_bytes - share_bytes
 
     # -- launches ---------------------------------------------------------------------------------------------------
 

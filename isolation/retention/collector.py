@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from mesos_actor.isolation.checkpoint_links import remove_link
 from mesos_actor.isolation.curve_files import CurveFiles
 from mesos_actor.isolation.disk.inputs import remove_note
@@ -43,7 +45,7 @@ MAX_PAUSES_S = 10.0
 MAX_ERRORS = 100
 """The most recent failures that are kept for the log."""
 HEADROOM_PAUSE_S = 3_600
-"""How long the sandboxes are not measured again if other programs' files take the headroom."""
+"""How long the sandboxes are not measured again if other programs' files or running tasks take the headroom."""
 EVERYTHING_BYTES = 1 << 62
 """A size that is larger than any disk, and so stands for everything."""
 
@@ -82,7 +84,7 @@ class Collector:
         self._headroom_due_s = 0.0
 
     def collect(self, request: CollectGarbage) -> GarbageCollected:
-        """Remove the sandboxes whose time is over, and old ones that take the headroom."""
+        """Remove the sandboxes whose time is over, and find out whether old ones take the headroom."""
         self._usages.clear()
         is_kept = self._keeping(request.keep)
         unfetched = _names_of(request.unfetched)
@@ -101,8 +103,9 @@ class Collector:
                 failed += 1
 
         self._ages.count -= len(removed)
+        headroom_bytes = 0
         try:
-            removed += self._keep_headroom(request)
+            headroom_bytes = self._wanted_headroom(request)
         except OSError as error:
             self.errors.append(f"{error.filename}: {error.strerror}")
 
@@ -110,7 +113,7 @@ class Collector:
         vanished = self._find_vanished(request.frameworks)
         overdue = tuple(ContainerId(unfetched[name]) for name in self._ages.overdue if name in unfetched)
         homes = find_used_homes(self._work_dir)
-        return GarbageCollected(tuple(removed), failed, self._ages.count, vanished, overdue, homes)
+        return GarbageCollected(tuple(removed), failed, self._ages.count, vanished, overdue, homes, headroom_bytes)
 
     def remove_job(self, request: RemoveSandboxes) -> SandboxesRemoved:
         """Remove those of a job's sandboxes that are not in use."""
@@ -130,21 +133,27 @@ class Collector:
         self._ages.scan_soon()
         return SandboxesRemoved(request.operation_id, removed, left=len(paths) - len(removed))
 
-    def _keep_headroom(self, collection: CollectGarbage) -> tuple[ContainerId, ...]:
+    def _wanted_headroom(self, collection: CollectGarbage) -> int:
+        """Return `GarbageCollected.headroom_bytes`."""
         space = space_of(self._work_dir)
-        request = MakeRoom(space.size_bytes // HEADROOM_SHARE, keep=collection.keep, unfetched=collection.unfetched)
-        missing = request.wanted - space.free_bytes
+        wanted = space.size_bytes // HEADROOM_SHARE
+        missing = wanted - space.free_bytes
         if missing <= 0 or time.monotonic() < self._headroom_due_s:
-            return ()
+            return 0
 
         # Caches give way only in place of sandboxes. Otherwise a well-filled laptop would never keep an image.
-        paths = self._find_ended(request, HEADROOM_MIN_AGE_S)
+        request = MakeRoom(
+            wanted, keep=collection.keep, unfetched=collection.unfetched, excesses=(), is_for_headroom=True
+        )
+        paths = self._find_ended(request)
         size_of = partial(self._size_of, request, paths)
-        without_caches = decide_what_goes(request, missing, has_caches=False, ended=list(paths), size_of=size_of)
+        without_caches = decide_what_goes(
+            request, missing, space.size_bytes, has_caches=False, ended=list(paths), size_of=size_of
+        )
         if without_caches.action is Action.NOTHING:
             self._headroom_due_s = time.monotonic() + HEADROOM_PAUSE_S
-            return ()
-        return self._free_space(request, HEADROOM_MIN_AGE_S).removed
+            return 0
+        return wanted
 
     def make_space(self, request: MakeRoom) -> RoomMade:
         """Free what `decide_what_goes` allows."""
@@ -157,7 +166,9 @@ class Collector:
             made = RoomMade()
 
         self._save_removals()
-        return RoomMade((*discarded, *made.removed), made.has_freed, made.to_kill)
+        if request.is_for_headroom and not made.has_freed:
+            self._headroom_due_s = time.monotonic() + HEADROOM_PAUSE_S
+        return replace(made, removed=(*discarded, *made.removed))
 
     def _discard(self, request: MakeRoom) -> list[ContainerId]:
         discarded = []
@@ -168,21 +179,26 @@ class Collector:
                     discarded.append(name)
         return discarded
 
-    def _free_space(self, request: MakeRoom, min_age_s: float = 0) -> RoomMade:
+    def _free_space(self, request: MakeRoom) -> RoomMade:
+        space = space_of(self._work_dir)
+        capacity = space.inodes if request.counts_inodes else space.size_bytes
         wanted = wanted_space(request, self._free(request))
         caches = deque(self._caches)
         paths: dict[ContainerId, str] = {}
         has_freed = False
         while True:
             missing = wanted - self._free(request)
-            if missing > 0 and not caches:  # not sooner: a scan takes time, in which a task may fill the disk
-                paths = self._find_ended(request, min_age_s)
+            # Not sooner: a scan takes time, in which a task may fill the disk.
+            if missing > 0 and not caches and request.excesses is not None:
+                paths = self._find_ended(request)
             size_of = partial(self._size_of, request, paths)
-            decision = decide_what_goes(request, missing, bool(caches), list(paths), size_of)
+            decision = decide_what_goes(request, missing, capacity, bool(caches), list(paths), size_of)
             if decision.action is not Action.SHRINK_CACHES:
                 break
             has_freed |= self._shrink(caches.popleft(), EVERYTHING_BYTES if request.counts_inodes else missing)
 
+        if decision.action is Action.MEASURE_TASKS:
+            return RoomMade((), has_freed and not request.is_exact, needs_sizes=True)
         if decision.action is Action.KILL_TASK:
             return RoomMade((), has_freed, to_kill=decision.containers[0])
 
@@ -200,14 +216,14 @@ class Collector:
         usage = self._measure(paths[name])
         return usage.entries if request.counts_inodes else usage.used_bytes
 
-    def _find_ended(self, request: MakeRoom, min_age_s: float) -> dict[ContainerId, str]:
-        """Return the paths of the sandboxes that have been out of use for `min_age_s`, oldest first."""
+    def _find_ended(self, request: MakeRoom) -> dict[ContainerId, str]:
+        """Return the paths of the sandboxes that are out of use and old enough for the request, oldest first."""
         now_s = time.time()
         empty_since_s = now_s if request.counts_inodes else 0
         ended = sorted(self._ages.scan(now_s, empty_since_s, self._keeping(request.keep)))
         self._ages.scan_soon()
-        if min_age_s:
-            ended = [sandbox for sandbox in ended if sandbox.stamp.ended_s <= now_s - min_age_s]
+        if request.is_for_headroom:
+            ended = [sandbox for sandbox in ended if sandbox.stamp.ended_s <= now_s - HEADROOM_MIN_AGE_S]
 
         ids = _names_of(request.unfetched)
         return {ContainerId(ids.get(sandbox.name, sandbox.name)): sandbox.path for sandbox in ended}

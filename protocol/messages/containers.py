@@ -668,6 +668,8 @@ class GarbageCollected(Message, frozen=True):
     """Those of the request's `unfetched` that have outlasted `max_age_ms`."""
     homes: tuple[str, ...] = ()
     """As in HomesFound."""
+    headroom_bytes: int = 0
+    """How much should be free, if less is, and old sandboxes could go for that; else 0."""
 
 
 class FindHomes(Message, frozen=True):
@@ -698,9 +700,12 @@ class MakeRoom(Message, frozen=True):
     discard: tuple[tuple[FrameworkId, ContainerId], ...] = ()
     """Sandboxes that go in any case: their containers were killed for space, or did not start for lack of space."""
     excesses: tuple[tuple[ContainerId, int], ...] | None = None
-    """How far each running container is above its disk request. None: spare running tasks and unfetched results."""
+    """How far each running container is above its disk request. None: not measured yet, so only caches may go."""
     is_exact: bool = False
     """Whether less than `wanted` is of no use."""
+    overuses: tuple[tuple[ContainerId, int], ...] = ()
+    """The running containers that are above their shares of the disk, and by how much."""
+    is_for_headroom: bool = False
 
 
 class RoomMade(Message, frozen=True):
@@ -710,6 +715,8 @@ class RoomMade(Message, frozen=True):
     has_freed: bool = False
     """Whether anything has gone besides the request's `discard`; for an exact request, whether it is met."""
     to_kill: ContainerId = ContainerId("")
+    needs_sizes: bool = False
+    """Whether the caches did not suffice, so that the request must be repeated with the running tasks' sizes."""
 
 
 class ReportCondition(Message, frozen=True):

@@ -756,9 +756,12 @@ class FakeSandbox(BasePort):
 
         free = self._space().free_inodes if request.counts_inodes else self._space().free_bytes
         missing = wanted_space(request, free) - free
+        capacity = self._space().inodes if request.counts_inodes else self._space().size_bytes
         decision = decide_what_goes(
-            request, missing, has_caches=False, ended=self._ended(request.keep), size_of=size_of
+            request, missing, capacity, has_caches=False, ended=self._ended(request.keep), size_of=size_of
         )
+        if decision.action is Action.MEASURE_TASKS:
+            return RoomMade(tuple(discarded), needs_sizes=True)
         if decision.action is Action.KILL_TASK:
             return RoomMade(tuple(discarded), to_kill=decision.containers[0])
 

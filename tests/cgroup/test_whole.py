@@ -130,7 +130,7 @@ def test_limits_and_causes_reach_whoever_asked_for_them(cluster: Cluster) -> Non
     ended = next(row for row in cluster.rows("tasks") if row["name"].startswith("filler"))
     assert ended["state"] == "FAILED"
     assert ended["reason"] == "CONTAINER_LIMITATION_DISK"
-    assert "nothing else here had written as much" in ended["message"]
+    assert "no other task here was as far above its share" in ended["message"]
     assert (cgroup / "cgroup.procs").read_text().split()
     lasting.signal(signal.SIGINT)
     lasting.ended()

@@ -147,10 +147,17 @@ class Files:
 
         return self.loop.run_until_complete(asyncio.wait_for(until_told(), PATIENCE_S))
 
-    def carry_out(self, message: CollectGarbage | MakeRoom) -> set[str]:
+    def carry_out(self, message: CollectGarbage | MakeRoom, overuse: int = 0) -> set[str]:
+        """Do as the agent does, whose running tasks are `overuse` bytes above their shares."""
         answer = self.ask(message)
         assert isinstance(answer, GarbageCollected | RoomMade)
-        return set(answer.removed)
+        removed = set(answer.removed)
+        if isinstance(answer, GarbageCollected) and answer.headroom_bytes:
+            message = MakeRoom(answer.headroom_bytes, unfetched=message.unfetched, is_for_headroom=True)
+        elif not (isinstance(answer, RoomMade) and answer.needs_sizes):
+            return removed
+        sizes = ((ContainerId("running"), overuse),)
+        return removed | self.carry_out(replace(message, excesses=sizes, overuses=sizes))
 
     def make(self, container: ContainerId, age_s: float = 0) -> Path:
         """Make a sandbox that was last written `age_s` ago. Unless its container is live, that ended then too."""
@@ -329,7 +336,10 @@ def test_a_launch_of_known_size_is_not_repeated_for_a_shrunk_cache_alone(files: 
     files.make(A)
     files.caches.append(lambda _missing_bytes: True)
 
-    assert files.ask(MakeRoom(1 << 60, is_for_launch=True, is_exact=True)) == RoomMade()
+    request = MakeRoom(1 << 60, is_for_launch=True, is_exact=True)
+
+    assert files.ask(request) == RoomMade(needs_sizes=True)
+    assert files.ask(replace(request, excesses=())) == RoomMade()
 
 
 def test_old_sandboxes_go_and_the_others_stay(files: Files) -> None:
@@ -469,7 +479,7 @@ def test_one_request_frees_what_is_missing_and_begins_with_the_caches(
     dropped: list[int] = []
 
     def shrink(_missing_bytes: int) -> bool:
-        dropped.append(cached)
+        dropped[:] = [cached]
         return bool(cached)
 
     def space_of(_: Path) -> Space:
@@ -508,9 +518,12 @@ def test_what_falls_due_between_scans_goes_unless_it_is_used_again(crowded: File
     assert [crowded.collect(14 * 3_600_000 + 1_800_000) for _ in range(3)] == [{"18", "17"}, {"16", "15"}, set()]
 
 
-@pytest.mark.parametrize(("missing", "removed"), [(0, set()), (1, {"50"}), (5, {"50", "30"}), (100, set())])
+@pytest.mark.parametrize(
+    ("missing", "overuse", "removed"),
+    [(0, 0, set()), (1, 0, {"50"}), (5, 0, {"50", "30"}), (100, 0, set()), (5, 5, set()), (5, 4, {"50"})],
+)
 def test_day_old_sandboxes_make_way_before_the_disk_is_full(
-    files: Files, monkeypatch: pytest.MonkeyPatch, missing: int, removed: set[str]
+    files: Files, monkeypatch: pytest.MonkeyPatch, missing: int, overuse: int, removed: set[str]
 ) -> None:
     sandboxes = [files.make(ContainerId(str(hours)), hours * 3_600) for hours in (10, 30, 50, 70)]
     each = sum(512 * path.stat().st_blocks for path in (sandboxes[0], sandboxes[0] / "stdout"))
@@ -527,7 +540,8 @@ def test_day_old_sandboxes_make_way_before_the_disk_is_full(
     files.caches.append(shrink)
     monkeypatch.setattr(collector, "space_of", space_of)
 
-    assert files.carry_out(CollectGarbage(7 * 24 * 3_600_000, unfetched=(ContainerId("70"),))) == removed
+    collection = CollectGarbage(7 * 24 * 3_600_000, unfetched=(ContainerId("70"),))
+    assert files.carry_out(collection, overuse * each) == removed
     assert bool(shrunk) == bool(removed)
 
 

@@ -1,5 +1,6 @@
-"""What an agent does while its disk is full: nothing new, old sandboxes go, then who has written most is ended."""
+"""What an agent does while its disk is full: nothing new, and it measures its tasks before anything but caches goes."""
 
+import pytest
 from msgspec.structs import replace
 
 from mesos_actor import Resources
@@ -8,7 +9,14 @@ from mesos_actor.actors.agent_parts.disk_pressure import MAX_RELAUNCHES, MEASURE
 from mesos_actor.protocol.ids import AgentId, ContainerId
 from mesos_actor.protocol.messages.agents import Pong
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, KillContainer, MakeRoom, RoomMade
+from mesos_actor.protocol.messages.containers import (
+    ContainerExited,
+    ContainerFailed,
+    GarbageCollected,
+    KillContainer,
+    MakeRoom,
+    RoomMade,
+)
 from mesos_actor.protocol.messages.disk import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
 from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.retention import decide_what_goes
@@ -32,11 +40,11 @@ def measured(bench: Bench, **used_bytes: int) -> list[Message]:
     if not messages:
         return []
 
-    decision = decide_what_goes(only(MakeRoom, messages), FULL.missing_bytes, False, (), len)
+    decision = decide_what_goes(only(MakeRoom, messages), FULL.missing_bytes, GIB, False, (), len)
     return bench.port(RoomMade(to_kill=next(iter(decision.containers), ContainerId(""))))
 
 
-def test_a_full_disk_removes_old_sandboxes_first_and_accepts_no_tasks(bench: Bench) -> None:
+def test_a_full_disk_makes_space_and_accepts_no_tasks(bench: Bench) -> None:
     launch(bench, command("a"))
     (name,) = bench.agent.workload.containers
 
@@ -153,6 +161,23 @@ def test_only_what_exceeds_its_disk_request_counts_against_a_task(bench: Bench) 
     request = only(MakeRoom, bench.port(SandboxSizes((SandboxSize(name, 5 * MIB, 1),))))
 
     assert request.excesses == ((name, 2 * MIB),)
+
+
+@pytest.mark.parametrize("need", ["full disk", "launch", "headroom"])
+def test_whatever_needs_space_the_port_learns_who_is_above_its_share(bench: Bench, need: str) -> None:
+    modest, loop, refused = (launch(bench, command(name)) for name in ("modest", "loop", "refused"))
+    if need == "headroom":
+        messages = bench.port(GarbageCollected((), headroom_bytes=GIB))
+    else:
+        bench.port(FULL if need == "full disk" else ContainerFailed(refused, "full", "No space left on device"))
+        messages = bench.port(RoomMade(needs_sizes=True))
+    assert only(MeasureSandboxes, messages)
+
+    sizes = (SandboxSize(modest, MIB, 1), SandboxSize(loop, 1_000 * GIB, 1))
+    request = only(MakeRoom, bench.port(SandboxSizes(sizes)))
+
+    assert [name for name, _ in request.overuses] == [loop]
+    assert (request.is_for_launch, request.is_for_headroom) == (need == "launch", need == "headroom")
 
 
 def test_all_missing_inodes_are_asked_for_at_once(bench: Bench) -> None:

@@ -155,6 +155,25 @@ def test_who_fills_the_disk_is_ended_and_its_agent_goes_on() -> None:
     sim.check()
 
 
+@pytest.mark.parametrize("sweep_bytes", [DISK_BYTES // 20, DISK_BYTES // 2])
+def test_who_fills_the_disk_is_ended_before_the_files_of_a_finished_task_go(sweep_bytes: int) -> None:
+    def run_of(launch: LaunchContainer) -> Run:
+        if "flood" in launch.command.argv:
+            return Run(duration_us=None, written_bytes=DISK_BYTES - sweep_bytes)
+        return Run(written_bytes=sweep_bytes)
+
+    sim = cluster(agents=1, runs=run_of)
+    sweep = sim.add_framework(lambda: One(command_task("sweep", ["train"], HALF_CPU)))
+    sim.until(lambda: TaskState.FINISHED in sweep.states("sweep"), 10)
+    sim.run(2)
+    loop = sim.add_framework(lambda: One(command_task("loop", ["flood"], HALF_CPU)))
+    sim.run(10)
+
+    assert loop.states("loop")[-1] is TaskState.FAILED
+    assert list(sim.agents[0].survivors.written_bytes.values()) == [sweep_bytes]
+    assert sim.agents[0].actor.conditions.all == ()
+
+
 def test_an_agent_that_begins_anew_while_its_launcher_stands_still_takes_part() -> None:
     sim = cluster(agents=1)
     mine = sim.add_framework(lambda: One(command_task("t", ["sleep", "20"], HALF_CPU)))

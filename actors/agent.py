@@ -121,6 +121,8 @@ from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import Reason
 from mesos_actor.protocol.validation.task_queue import array_error
 
+FETCH_GRACE_MS = 3_600_000
+"""How long a result that has outlasted `gc_delay` stays after its first fetch, since another fetch may be under way."""
 GC_TIMER = "gc"
 """The timer for the garbage collection of old sandboxes."""
 END_TIMER = "end"
@@ -145,6 +147,7 @@ class ResultKeeper(Protocol):
     """
 
     def unsaved(self) -> Collection[ContainerId]: ...
+    def some_unsaved_jobs(self) -> tuple[FrameworkId, ...]: ...
     def unfetched(self) -> Mapping[ContainerId, FrameworkId]: ...
     def is_unfetched(self, name: ContainerId) -> bool: ...
 
@@ -199,6 +202,8 @@ class Agent(Actor):
         self.uptime = Uptime(settings, self.registration, self.workload, self.conditions)
         self.speed = Speed(self.registration, self.workload, self.syncs, self.conditions)
         self.health = Health(settings, self.registration, self.workload, self.conditions, self.resources, self.uptime)
+        #: The sandboxes that have outlasted their time as unfetched results, and until when each stays at least.
+        self._overdue_until_us: dict[ContainerId, int] = {}
         self.homes: tuple[str, ...] | None = None
         """As in Pong."""
         self.sessions = ExecSessions(self.registration, self.workload, settings)
@@ -524,6 +529,7 @@ class Agent(Actor):
             syncs=self.speed.syncs.timings,
             lateness=self.speed.lateness.timings,
             homes=self.homes,
+            unsaved_jobs=() if self._keeper is None else self._keeper.some_unsaved_jobs(),
         )
 
     @on_event("framework_left")
@@ -662,6 +668,8 @@ class Agent(Actor):
         self.workload.counters.path_removals_failed += message.failed
         self.workload.counters.path_removals_pending = message.pending
         self.homes = message.homes
+        until_us = ctx.now_us + min(FETCH_GRACE_MS, self.settings.gc_delay_ms) * 1_000
+        self._overdue_until_us |= dict.fromkeys(filter(self._is_unfetched, message.overdue), until_us)
         self.forget_sandboxes(ctx, message.removed)
         self.workload.owners.forget(ctx, message.vanished)
         if self._keeper is not None:
@@ -687,7 +695,9 @@ class Agent(Actor):
         if self._keeper is not None:
             known |= self._keeper.jobs()
         max_age_ms = self.uptime.sandbox_max_age_ms(ctx)
-        ctx.send(SANDBOX, CollectGarbage(max_age_ms, in_use, tuple(sorted(known)), self._unfetched_results()))
+        self._overdue_until_us = {name: until for name, until in self._overdue_until_us.items() if until > ctx.now_us}
+        spared = dict.fromkeys((*self._unfetched_results(), *self._overdue_until_us))
+        ctx.send(SANDBOX, CollectGarbage(max_age_ms, in_use, tuple(sorted(known)), tuple(spared)))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
 
     def on_stop(self, ctx: Context) -> None:

@@ -291,6 +291,11 @@ class Saver(ResultKeeper):
     def unsaved(self) -> Collection[ContainerId]:
         return ChainMap[ContainerId, Any](self._unsaved, self._leftovers.unsaved)
 
+    def some_unsaved_jobs(self) -> tuple[FrameworkId, ...]:
+        leftovers = (leftover.sandbox for leftover in self._leftovers.unsaved.values())
+        sandboxes = islice(chain(self._unsaved.values(), leftovers), ROUND_SANDBOXES)  # each Pong asks
+        return tuple(islice(dict.fromkeys(sandbox.framework_id for sandbox in sandboxes), MAX_NAMED))
+
     # -- what is fetched ----------------------------------------------------------------------------------------------
 
     def unfetched(self) -> dict[ContainerId, FrameworkId]:
@@ -539,6 +544,8 @@ class Saver(ResultKeeper):
     def on_registered(self, ctx: Context, _message: object) -> None:
         self._flow = Flow.between_hosts(STORE_WINDOW_BYTES)
         self.resend(ctx, "")
+        if self._agent.homes:  # a new leader must know them even if this host dies before its first ping
+            self._agent.send_pong(ctx)
         if self._agent.settings.ephemeral:
             self._continue(ctx)
 

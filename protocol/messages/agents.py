@@ -168,6 +168,8 @@ class Pong(Message, frozen=True):
     """How late its last timers were."""
     homes: Few[Id[str]] | None = None
     """The provided homes that hold files of their users' own; None: the agent has not looked yet."""
+    unsaved_jobs: Few[Id[FrameworkId]] = ()
+    """Some of the jobs whose results only this agent has."""
 
 
 class Vacated(Message, frozen=True):

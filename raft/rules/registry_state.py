@@ -232,7 +232,9 @@ def _update_agent(state: RegistryState, _cluster: ClusterRecord, command: Update
     if record.state == "admitted" and record.info == command.info and record.key_id == command.key_id:
         return Applied((record,))
     since = record.since_us if record.state == "admitted" else command.now_us
-    changed = replace(record, info=command.info, state="admitted", since_us=since, volumes=(), key_id=command.key_id)
+    changed = replace(
+        record, info=command.info, state="admitted", since_us=since, volumes=(), key_id=command.key_id, files=None
+    )
     if problem := state.space_error(changed):
         return NotApplied("full", problem)
     state.put(changed)
@@ -248,6 +250,8 @@ def _mark_unreachable(state: RegistryState, _cluster: ClusterRecord, command: Ma
         if command.volumes != ():
             listed = replace(record, volumes=command.volumes)
             record = replace(record, volumes=None) if state.space_error(listed) else listed
+        listed = replace(record, files=command.files)
+        record = record if state.space_error(listed) else listed
         state.put(record)
     return Applied((record,))
 

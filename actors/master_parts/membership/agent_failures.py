@@ -27,7 +27,7 @@ from mesos_actor.actors.master_parts.reconciliation import (
 from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.state.entries import AgentEntry, TaskEntry
 from mesos_actor.actors.master_parts.state.failure_detector import SLICES, OutageDetector
-from mesos_actor.actors.master_parts.state.losses import at_stake, volumes_at_stake
+from mesos_actor.actors.master_parts.state.losses import at_stake, files_of, volumes_at_stake
 from mesos_actor.actors.master_parts.state.registry_client import Operation, RegistryClient, request_of
 from mesos_actor.actors.master_parts.state.slow_hosts import SlowHosts
 from mesos_actor.actors.master_parts.state.term_tables import TermPart, TermTables
@@ -54,7 +54,7 @@ from mesos_actor.protocol.messages.registry import (
 from mesos_actor.protocol.messages.scheduler import AgentLost, OperationResult, Update
 from mesos_actor.protocol.messages.values import Condition
 from mesos_actor.protocol.ownership import GONE_TEXT, LOCAL
-from mesos_actor.protocol.releases import are_neighbours
+from mesos_actor.protocol.releases import Release, are_neighbours, parse_release
 from mesos_actor.protocol.senders import Sender
 from mesos_actor.protocol.task_state import TERMINAL, Reason, TaskState
 from mesos_actor.protocol.validation.hosts import removal_error
@@ -385,6 +385,7 @@ class AgentFailures(TermPart):
             entry.access_digest = message.access_digest
             entry.keys_digest = message.keys_digest
             entry.has_unsaved_results = message.has_unsaved_results
+            entry.unsaved_jobs = message.unsaved_jobs
             if message.homes is not None and not entry.drained:  # a delayed Pong must not overrule Vacated
                 entry.homes = message.homes
             apply_slow_starts(ctx, self.cluster, entry, message.slow_starts)
@@ -501,6 +502,8 @@ class AgentFailures(TermPart):
             ctx.warn("agent_unreachable", agent=agent_id, text=why)
             entry = self.cluster.agents.get(agent_id)
             command = MarkUnreachable(agent_id, ctx.now_us, () if entry is None else entry.recorded_volumes())
+            if entry is not None and parse_release(self.cluster.finished_release) >= Release(0, 9):
+                command = replace(command, files=files_of(entry))
             if self.registry.propose(ctx, ("agent", agent_id), command):
                 self._causes[agent_id] = why
 
@@ -542,7 +545,8 @@ class AgentFailures(TermPart):
         text = f"Agent {record.agent_id} was marked gone by an operator"
         cause = "its drain is complete" if operation.principal == LOCAL else f"requested by '{operation.principal}'"
         cause = self._causes.pop(record.agent_id, cause)
-        if entry is not None and entry.has_unsaved_results:
+        agent = self.cluster.any_agent(record.agent_id)
+        if agent is not None and (files := files_of(agent)) and files.results:
             cause += "; output files are lost with it"
         self.journal.add(ctx, "agent-gone", cause, record.agent_id)
         self._retire_key(record)

@@ -31,7 +31,7 @@ from mesos_actor.protocol.messages.health import (
     PYTHON,
     UNCHECKED,
 )
-from mesos_actor.protocol.messages.hosts import HOST_STOPS, RESULTS
+from mesos_actor.protocol.messages.hosts import HOST_STOPS
 from mesos_actor.protocol.messages.registry import AgentRecord
 from mesos_actor.protocol.messages.values import Condition
 from mesos_actor.protocol.slowness import timings_text
@@ -259,11 +259,7 @@ def _explain_superseded(
 def _unreachable(view: View, superseded: Container[AgentId], unlisted: Container[AgentId]) -> Iterator[Problem]:
     cluster = view.cluster
     lost = [agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable"]
-    lost = [
-        agent
-        for agent in lost
-        if not (agent.cordon and agent.cordon.drain) and not cluster.schedule.is_down(agent.info)
-    ]
+    lost = [agent for agent in lost if not _is_told_by_drain(agent) and not cluster.schedule.is_down(agent.info)]
     lost = view.asked_first(agent for agent in lost if agent.agent_id not in unlisted)
     causes = {agent_id: kind for agent_id, kind in cluster.absences.items() if agent_id not in superseded}
     for cause, absence in _ABSENCES.items():
@@ -278,6 +274,12 @@ def _unreachable(view: View, superseded: Container[AgentId], unlisted: Container
             absence = absence._replace(remedy=f"{absence.remedy} That destroys the volumes there.")
             line = command("volume", "list")
         yield _explain_superseded(_of_absence(lost, absence, line), lost, superseded)
+
+
+def _is_told_by_drain(agent: AgentRecord) -> bool:
+    """Whether the absence of a drained agent is expected, or is named by `_held_removals`."""
+    drain = agent.cordon.drain if agent.cordon else None
+    return drain is not None and (not drain.mark_gone or agent.info.ephemeral or bool(at_stake(agent, drain.lose)))
 
 
 def _of_absence(absent: Sequence[AgentRecord], absence: _Absence, line: str) -> Problem:
@@ -323,8 +325,6 @@ def _held_removals(view: View) -> Iterator[Problem]:
             continue
 
         losses = at_stake(agent, cordon.drain.lose)
-        if isinstance(agent, AgentRecord) and not losses and RESULTS not in cordon.drain.lose:
-            losses = {RESULTS: "any results that it had not saved when it became unreachable"}
         if losses:
             options = [word for name in (*cordon.drain.lose, *losses) for word in ("--lose", name)]
             yield Problem(

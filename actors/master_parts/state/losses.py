@@ -3,8 +3,11 @@
 from collections.abc import Collection
 
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
+from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.messages.hosts import ALL_VOLUMES, HOME_PREFIX, RESULTS
-from mesos_actor.protocol.messages.registry import AgentRecord
+from mesos_actor.protocol.messages.registry import AgentRecord, HostFiles
+
+_UNKNOWN = "any unsaved results and members' homes on it, of which the masters have no list"
 
 
 def volumes_at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict[str, str]:
@@ -18,25 +21,29 @@ def volumes_at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str])
     return {name: f"the volume {name} of role {role}" for role, name in volumes if name not in accepted}
 
 
-def _homes_at_stake(agent: AgentEntry, accepted: Collection[str]) -> dict[str, str]:
-    homes = () if agent.info.ephemeral else agent.homes
-    return {
-        HOME_PREFIX + name: f"a member's files in {agent.info.work_dir}/homes/{name}"
-        for name in homes
-        if HOME_PREFIX + name not in accepted
-    }
+def files_of(agent: AgentEntry | AgentRecord) -> HostFiles | None:
+    """Return the agent's unsaved results and used homes, by its last report; None if no such report is known."""
+    if isinstance(agent, AgentRecord):
+        return agent.files
+    if not agent.registered:
+        return None
+
+    results = ""
+    if agent.save_problem:
+        results = f"the files of {agent.save_problem}"
+    elif agent.has_unsaved_results and not agent.drained:
+        jobs = ", ".join(str(id_number(job)) for job in agent.unsaved_jobs)
+        results = "results that a drain would save" + (f", such as those of job {jobs}" if jobs else "")
+    return HostFiles(results, () if agent.info.ephemeral else agent.homes)
 
 
 def at_stake(agent: AgentEntry | AgentRecord, accepted: Collection[str]) -> dict[str, str]:
-    """Return the agent's volumes, used homes and unsaved results whose loss is not accepted, like `volumes_at_stake`.
-    The homes and results of an unreachable agent are not known.
-    """
-    losses = volumes_at_stake(agent, accepted)
-    if isinstance(agent, AgentEntry):
-        losses |= _homes_at_stake(agent, accepted)
-    if isinstance(agent, AgentEntry) and RESULTS not in accepted:
-        if agent.save_problem:
-            losses[RESULTS] = f"the files of {agent.save_problem}"
-        elif agent.has_unsaved_results and not agent.drained:
-            losses[RESULTS] = "results that a drain would save"
-    return losses
+    """Return the agent's volumes, used homes and unsaved results whose loss is not accepted, by name."""
+    files = files_of(agent)
+    if files is None:  # an ephemeral host is soon removed in any case
+        files = HostFiles() if agent.info.ephemeral else HostFiles(_UNKNOWN)
+
+    losses = {HOME_PREFIX + name: f"a member's files in {agent.info.work_dir}/homes/{name}" for name in files.homes}
+    if files.results:
+        losses[RESULTS] = files.results
+    return volumes_at_stake(agent, accepted) | {name: text for name, text in losses.items() if name not in accepted}

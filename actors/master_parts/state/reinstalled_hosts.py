@@ -7,7 +7,7 @@ when it is admitted (raft/rules/registry_state.py).
 
 from mesos_actor.actors.master_parts.state.cluster_state import ClusterState
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
-from mesos_actor.actors.master_parts.state.losses import at_stake
+from mesos_actor.actors.master_parts.state.losses import at_stake, files_of, volumes_at_stake
 from mesos_actor.protocol.ids import AgentId, host_of
 from mesos_actor.protocol.messages.registry import AgentRecord
 
@@ -32,11 +32,16 @@ def find_unlisted(cluster: ClusterState) -> set[AgentId]:
     """Return the superseded agents that have no task, and nothing that their removal would destroy."""
     superseded = find_superseded(cluster)
     empty = (agent for agent in superseded.values() if not (isinstance(agent, AgentEntry) and agent.tasks))
-    unlisted = {agent.agent_id for agent in empty if not at_stake(agent, ())}
+    unlisted = {agent.agent_id for agent in empty if not _is_known_to_hold_data(agent)}
     if unlisted:
         for framework in cluster.frameworks.values():
             unlisted.difference_update(task.agent_id for task in framework.unreachable.values())
     return unlisted
+
+
+def _is_known_to_hold_data(agent: AgentEntry | AgentRecord) -> bool:
+    """Leaving an agent out destroys nothing, so files of which there is no report do not keep it listed."""
+    return bool(volumes_at_stake(agent, ()) if files_of(agent) is None else at_stake(agent, ()))
 
 
 def _is_same_host(former: AgentEntry | AgentRecord, successor: AgentEntry) -> bool:

@@ -212,7 +212,8 @@ def type_command(sim: SimCluster, line: str, principal: str = "ann") -> Typed:
         _count_work(sim, patch, cost)
         status = _run(shlex.split(line))
 
-    store_of(sim)._db.set_progress_handler(None, 0)
+    if sim.leader.process.keeps_history:
+        store_of(sim)._db.set_progress_handler(None, 0)
     output.seek(0)
     return Typed(status, output.read(), cost)
 
@@ -234,7 +235,8 @@ def _count_work(sim: SimCluster, patch: pytest.MonkeyPatch, cost: Cost) -> None:
             sys.setprofile(None)
 
     patch.setattr(Master, "on_message", counted)
-    store_of(sim)._db.set_progress_handler(count_steps, 10)
+    if sim.leader.process.keeps_history:
+        store_of(sim)._db.set_progress_handler(count_steps, 10)
 
 
 def _run(words: list[str]) -> int:

@@ -63,7 +63,19 @@ def test_an_old_result_stays_until_a_command_of_status_is_run(place: str, key: s
 
     sim.run(10)
     assert not reminders(sim)
+    sim.run(KEPT_S)
     assert not is_anywhere(sim, task)
+
+
+@pytest.mark.slow
+def test_an_old_result_outlasts_its_first_fetch_since_others_may_be_copying_it() -> None:
+    sim, _ = with_result()
+    sim.run(3 * KEPT_S)
+    assert type_command(sim, "wait 0").status == 0
+
+    sim.run(KEPT_S // 2)
+
+    assert type_command(sim, "files cat 0 stdout").text.strip() == "42"
 
 
 def test_an_agent_that_lets_unfetched_results_expire_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -124,7 +124,7 @@ def lose_host(premises: Premises, agent: Node) -> Generator[None]:
 
     removal = Cordon(sent_s=premises.now_s(), host=agent.name, is_removal=True)
     premises.record.cordons.append(removal)
-    _request(premises, f"gone {agent.name}")
+    _request(premises, f"gone {agent.name} --lose results")
     removal.done_s = premises.now_s()
 
 

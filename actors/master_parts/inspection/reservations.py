@@ -142,6 +142,7 @@ def _move_fields(view: View, move: VolumeMove, report: TransferReport) -> JsonOb
             "volume_ids": list(move.volume_ids),
             "phase": move.phase,
             "is_peer_away": peer is Peer.AWAY,
+            "is_peer_unreachable": peer is Peer.AWAY and move.peer in view.cluster.inactive_agents,
             "total_bytes": report.total_bytes,
             "copied_bytes": report.copied_bytes,
         }

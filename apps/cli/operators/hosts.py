@@ -143,7 +143,10 @@ def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
     def show(rows: Sequence[Explanation]) -> str | None:
         nonlocal shown
         host = next((row for row in rows if row["kind"] == "host"), None)
-        if host is None or host["mode"] not in ("draining", "drained", "down"):
+        if host is None:  # a removed host is listed only for a minute
+            print(f"{name}: marked gone")
+            return None
+        if host["mode"] not in ("draining", "drained", "down"):
             events = command("events", "--agent", agent["agent_id"])
             raise InvalidInput(f"{name}: the drain was cancelled; see: {events}")
         holders = [row for row in rows if row["kind"] == "holder"]
@@ -162,7 +165,7 @@ def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
         left = "1 task left" if count == 1 else f"{count} tasks left"
         if host["state"] != "active":
             left = host["state"]
-        if RESULTS in losses:
+        elif RESULTS in losses:
             left += ", saving output files"
         text = "\n".join((f"{name}: {left}", *map(holder_text, holders)))
         if text != shown:

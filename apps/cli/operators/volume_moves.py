@@ -123,8 +123,15 @@ class _Progress:
         if "resource" in new:
             return self._show_arrival(new)
 
+        lost = [row["hostname"] for row in (old, new) if row.get("state") == "unreachable"]
+        if old.get("move", {}).get("is_peer_unreachable"):
+            lost.append(self._target["hostname"])
+        if lost:
+            text = f"{lost[0]} is unreachable; the move of {self._name} goes on when it returns"
+            fail(printable(f"{text}; see: mesos-actor status"))
+
         if "resource" not in old:
-            self._tell(f"waiting for {self._before['hostname']}")
+            self._tell(f"waiting for {(old or new)['hostname']}")
         elif "move" in old:
             self._show_copy(old)
         else:

@@ -23,6 +23,25 @@ def test_an_instance_stays_until_another_host_has_replaced_it(bare: Cluster) -> 
     assert event["cause"].startswith("its job asked for it during a drain")
 
 
+def test_the_watch_of_a_drain_outlasts_an_outage_that_is_longer_than_its_timeout(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent("h1")
+    end = bare.write_file("end", "")
+    bare.batch("work", shell=f"until [ -s {end} ]; do sleep 0.1; done")
+    bare.until_task("t.0", "RUNNING")
+    watch = bare.spawn_cli("drain", "h1", "--deadline", "1h", "--watch", "--timeout", "5")
+    until(lambda: "1 task left" in watch.out(), "the watch has begun")
+
+    bare.master.kill()
+    until(lambda: "still trying" in watch.err(), "a query has timed out")
+    bare.master.start()
+    bare.write_file("end", "now")
+
+    ended = watch.ended()
+    assert ended.status == 0, ended
+    assert ended.out.endswith("h1: drained\n")
+
+
 def as_operator(cluster: Cluster, *arguments: str) -> str:
     """Return what the command has printed on both streams."""
     members_env = cluster.user_env

@@ -122,7 +122,8 @@ def test_a_service_does_not_run_on_without_its_log(job: Job, is_reused: bool, wh
     wait_for_end(copier.pid)
 
     exited = task.exit()
-    assert (exited.exit_status, exited.signal) == (None, None)
+    assert exited.exit_status is None
+    assert exited.signal is None
     assert "some of its output is lost" in exited.text
 
 

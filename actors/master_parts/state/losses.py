@@ -4,8 +4,9 @@ from collections.abc import Collection
 
 from mesos_actor.actors.master_parts.state.entries import AgentEntry
 from mesos_actor.protocol.ids import id_number
+from mesos_actor.protocol.messages.host_files import HostFiles
 from mesos_actor.protocol.messages.hosts import ALL_VOLUMES, HOME_PREFIX, RESULTS
-from mesos_actor.protocol.messages.registry import AgentRecord, HostFiles
+from mesos_actor.protocol.messages.registry import AgentRecord
 
 _UNKNOWN = "any unsaved results and members' homes on it, of which the masters have no list"
 

@@ -177,7 +177,8 @@ def test_whatever_needs_space_the_port_learns_who_is_above_its_share(bench: Benc
     request = only(MakeRoom, bench.port(SandboxSizes(sizes)))
 
     assert [name for name, _ in request.overuses] == [loop]
-    assert (request.is_for_launch, request.is_for_headroom) == (need == "launch", need == "headroom")
+    assert request.is_for_launch == (need == "launch")
+    assert request.is_for_headroom == (need == "headroom")
 
 
 def test_all_missing_inodes_are_asked_for_at_once(bench: Bench) -> None:

@@ -3,6 +3,7 @@
 If descriptor 0, 1 or 2 is closed, the next file or socket opened would take its number and receive printed output.
 """
 
+import codecs
 import contextlib
 import io
 import os
@@ -13,6 +14,8 @@ lazy from mesos_actor.runtime.escaping import escaped
 
 MAX_SHOWN_BYTES = 200
 """The longest unwritten line that the error message repeats: the line may be an id."""
+ESCAPING = "mesos-actor-escaping"
+"""The name of the error handler of standard output, for text that the locale's encoding lacks."""
 
 
 class OutputLost(Exception):
@@ -47,6 +50,14 @@ class _Output(io.FileIO):
             raise OutputLost(error, bytes(data[: MAX_SHOWN_BYTES + 1])) from None
 
 
+def _escape_character(error: Any) -> tuple[str | bytes, int]:
+    """Write the undecodable bytes of an argument or a file's name as they came, and escape any other character."""
+    try:
+        return codecs.lookup_error("surrogateescape")(error)
+    except UnicodeError:
+        return codecs.backslashreplace_errors(error)
+
+
 def prepare() -> None:
     """Make the three standard streams safe to use. Call once, before opening anything."""
     for number in range(3):
@@ -55,11 +66,12 @@ def prepare() -> None:
         except OSError:
             # Open in the wrong direction, as libc does for setuid programs, so each use fails as if it were closed.
             os.set_inheritable(os.open(os.devnull, os.O_WRONLY if number == 0 else os.O_RDONLY), True)
+    codecs.register_error(ESCAPING, _escape_character)
     before: Any = sys.stdout
     sys.stdout = io.TextIOWrapper(
         io.BufferedWriter(_Output(1, "w", closefd=False)),
         encoding=before.encoding if before else None,
-        errors=before.errors if before else None,
+        errors=ESCAPING,
         line_buffering=before is not None and bool(before.line_buffering),
         write_through=before is not None and bool(before.write_through),
     )

@@ -55,3 +55,12 @@ def test_without_standard_error_the_status_tells(command: str, status: int) -> N
 
 def test_no_file_takes_the_place_of_a_closed_stream() -> None:
     assert ended(OPENS_A_FILE, "<&- >&- 2>&-") == (0, "", "")
+
+
+@pytest.mark.slow
+def test_a_character_that_the_locale_lacks_is_escaped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LC_ALL", "C")
+    monkeypatch.setenv("PYTHONUTF8", "0")
+
+    # The second word is a file's name, as Python has read it in this locale.
+    assert ended(r"print('Z\xfcrich', 'K\udcc3\udcb6ln')", "") == (0, "Z\\xfcrich Köln\n", "")

@@ -1,8 +1,10 @@
 """Reads the files of `env_file`, and expands their references to earlier lines.
 
-python-dotenv parses the lines. Its own expansion would read the submitter's variables, turn an unknown name into
-nothing, and pass over `$NAME` and single quotes. A shell and Docker Compose differ from it in each of these, so a
-reference either has the one meaning that the file itself gives it, or is refused.
+A line means what a shell would read. python-dotenv parses the lines, and Docker Compose reads such files too, but the
+three differ on blanks, backslashes, quotes within a value, and more. A line on which they differ is refused.
+
+python-dotenv's own expansion would read the submitter's variables, turn an unknown name into nothing, and pass over
+`$NAME` and single quotes. So a reference either has the one meaning that the file itself gives it, or is refused.
 """
 
 import io
@@ -21,11 +23,19 @@ MAX_EXPANDED_CHARS = 2 << 20
 """The most characters that references may add to the variables of a task. No command can take more."""
 
 _REFERENCE = re.compile(
-    r"""(?<!\\)\$ (?: (?P<plain>[A-Za-z_]\w*) | \{ (?P<braced>[A-Za-z_]\w*) (?: :- (?P<default>[^${}]*) )? \} )
-    | \\\$ | \$[{(]  # the rest of a shell's syntax""",
+    r"""(?<!\\)\$ (?: (?P<plain>[A-Za-z_]\w*) | \{ (?P<braced>[A-Za-z_]\w*) (?: :- (?P<default>[^${}\\'"]*) )? \} )
+    | \\\$ | \$[{(\[$\d@*\#?!-]  # the rest of a shell's syntax""",
     re.VERBOSE | re.ASCII,
 )
-_IN_SINGLE_QUOTES = re.compile(r"[^=]*=\s*'").match
+_ASSIGNMENT = re.compile(r"[ \t\n]*(?:export[ \t]+)?[A-Za-z_][A-Za-z0-9_]*=")
+_COMMON_VALUE = re.compile(
+    r"""(?: ' (?: [^'\\] | \\[^'\\] )*+ '  # only python-dotenv has escapes here
+        | " (?: [^"\\`] | \\[^abcfnrtv0`'\n] )*+ "  # only a shell keeps \n, and only the others keep `
+        | (?!~) (?: (?!:-?~) [^\s'"\\`;&|<>()] )*+  # a shell would end the value at these, or expand them
+    ) (?: [ \t]+ (?: \#.* )? )? \n?""",
+    re.VERBOSE,
+)
+"""The pattern of the rest of a line that all readers take in the same way, apart from its references."""
 _TO_KEEP = "to keep a $, put the value in single quotes"
 
 
@@ -58,11 +68,30 @@ def read_env_files(paths: Iterable[str]) -> dict[str, str]:
                 raise InvalidInput(f"{where}: write NAME=value, and close each quote")
 
             value = line.value
-            if not _IN_SINGLE_QUOTES(written):
+            if not _common_value(written, where, line.key).startswith("'"):
                 value = _expand(value, variables, chars_left, f"{where}: {line.key}")
                 chars_left -= len(value) - len(line.value)
             variables[line.key] = value
     return variables
+
+
+def _common_value(written: str, where: str, name: str) -> str:
+    """Return what follows the `=` of a line. Raises InvalidInput, which shows no value, if its readers differ on it."""
+    assignment = _ASSIGNMENT.match(written)
+    if not assignment:
+        raise InvalidInput(
+            f"{where}: a shell would set no variable here; write NAME=value, with no blank before the =, and only "
+            "letters, digits and _ in the name; set other names in `env`"
+        )
+
+    rest = written[assignment.end() :]
+    if _COMMON_VALUE.fullmatch(rest):
+        return rest
+
+    advice = "put the whole value in single quotes, directly after the ="
+    if rest.startswith(("'", '"')) and "\\" in rest:
+        advice = r"in double quotes, write \\ for each backslash, and a real line break for a newline"
+    raise InvalidInput(f"{where}: {name}: a shell and other readers of such files differ on this value; {advice}")
 
 
 def _expand(value: str, earlier: Mapping[str, str], max_added_chars: int, where: str) -> str:

@@ -103,7 +103,7 @@ def test_no_error_shows_a_value_of_the_file(tmp_path: Path) -> None:
     (file := tmp_path / "a").write_text("A='{{ marker }}$HOST'\n")
     assert read(env_file=str(file)).env == {"A": "{{ marker }}$HOST"}
 
-    file.write_text("A=marker@{{ host.ip }}\n")
+    file.write_text("A='marker@{{ host.ip }}'\n")
     with pytest.raises(InvalidInput, match="the value of A is a secret") as raised:
         read(env_file=str(file))
     assert "marker" not in str(raised.value)

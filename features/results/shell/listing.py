@@ -17,6 +17,7 @@ import os
 import stat
 from collections import defaultdict
 from collections.abc import Callable
+from functools import cache, partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -103,6 +104,10 @@ class Listing:
         self._obeys_git = obeys_git
         self._skips = skips
         self._keeps_links = keeps_links
+        # Links may lead to one directory thousands of times, so what is slow is done once for each path.
+        self._git_of = cache(partial(GitView, where=where))
+        self._real_path = cache(os.path.realpath)
+        self._is_behind_private = cache(self._passes_private)
 
         top = os.path.realpath(path).rstrip("/") + "/"
         self._top = _Root(top, "")
@@ -178,7 +183,7 @@ class Listing:
         # Git lists a submodule or another repository as a whole, but not a directory whose `.git` is damaged.
         may_be_repository = not parent.obeys_git or git.wants(parent.git_prefix + base_name)
         if may_be_repository and os.path.lexists(f"{entry.path}/.git"):
-            git = GitView(entry.path, self._where)
+            git = self._git_of(entry.path)
             git_prefix = ""
 
         self.entries.append(entry)
@@ -188,7 +193,7 @@ class Listing:
 
     def _add_link(self, directory: _Directory, entry: Entry) -> None:
         text = os.readlink(entry.path)  # noqa: PTH115 - Path would drop a slash at the end
-        target = os.path.realpath(entry.path)  # it tolerates loops
+        target = self._real_path(entry.path)  # it tolerates loops
         link = self._link_in_copy(directory, text, target) if self._keeps_links else ""
         if link:
             self.entries.append(entry._replace(link=link))
@@ -213,18 +218,14 @@ class Listing:
         if directory.path.startswith(target.rstrip("/") + "/"):
             raise InvalidInput(f"{self._where}: the link {name!r} leads to a directory that it is in; remove the link")
 
-        # A link may come from somebody else's repository, so it opens nothing that is private on its way.
-        way = Path(os.path.commonpath([target, directory.path]))
-        for part in Path(target).relative_to(way).parts:
-            way /= part
-            if has_private_name(part) or is_closed(way.stat().st_mode, self._top_mode):
-                self.left_out[Omission.PRIVATE].append(name)
-                return
+        if self._is_behind_private(directory.path, target):
+            self.left_out[Omission.PRIVATE].append(name)
+            return
 
-        entry = Entry(name, target, way.stat())
+        entry = Entry(name, target, Path(target).stat())
         if stat.S_ISDIR(entry.found.st_mode):
             root = _Root(f"{target}/", f"{name}/")
-            git = GitView(target, self._where)
+            git = self._git_of(target)
             obeys_git = self._obeys_git and not git.is_empty  # a link to an ignored directory asks for that directory
             self.entries.append(entry)
             self._unread.append(_Directory(root.path, root.prefix, root, git, "", obeys_git))
@@ -232,6 +233,15 @@ class Listing:
             self._add_file(entry)
         if self.entries[-1:] == [entry]:
             self.added.append(target)
+
+    def _passes_private(self, start: str, target: str) -> bool:
+        """A link may come from somebody else's repository, so it opens nothing that is private on its way."""
+        way = Path(os.path.commonpath([target, start]))
+        for part in Path(target).relative_to(way).parts:
+            way /= part
+            if has_private_name(part) or is_closed(way.stat().st_mode, self._top_mode):
+                return True
+        return False
 
 
 def _is_ignored(directory: _Directory, child: os.DirEntry[str]) -> bool:

@@ -7,6 +7,7 @@ import stat
 import subprocess
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -297,3 +298,17 @@ def test_a_folder_that_cannot_be_sent_is_refused(top: Path, name: str, text: str
 
     with pytest.raises(InvalidInput, match=error):
         Folder(str(top))
+
+
+def test_doubled_links_are_refused_without_asking_git_for_each(tmp_path, monkeypatch) -> None:
+    for level in range(30):
+        (tmp_path / str(level)).mkdir()
+        (tmp_path / f"{level}/file").touch()
+        for name in ("a", "b"):
+            (tmp_path / f"{level}/{name}").symlink_to(f"../{level + 1}")
+    run = Mock(wraps=subprocess.run)
+    monkeypatch.setattr(subprocess, "run", run)
+
+    with pytest.raises(InvalidInput, match="in 1,000 files and folders can be sent"):
+        Folder(str(tmp_path / "0"), WORKDIR._replace(max_entries=1_000))
+    assert run.call_count < 200

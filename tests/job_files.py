@@ -40,6 +40,7 @@ _NEEDS: dict[str, dict[str, Any]] = {
     "warn_before": {"time_limit": "1h"},
     "warn_signal": {"time_limit": "1h", "warn_before": "1m"},
     "each": {"instances": 1},
+    "table": {"instances": 1, "command": ["x", "{rate}"]},
     "array": {"instances": 1},
     "headers": {"tcp": False, "http": "/"},
     "group_volumes": {"sidecar": [{"name": "s", "shell": "x", "group_volumes": ["shared"]}]},

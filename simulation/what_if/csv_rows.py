@@ -1,37 +1,32 @@
 """Reads a job log's CSV by the names in its header, as a query or a spreadsheet has written it."""
 
-import csv
 import re
 from collections.abc import Iterator
 from itertools import chain, islice
 
 from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.runtime.tables import MAX_TITLE_LINES, read_cells, split_header
 
 COLUMNS = ["submit_s", "run_s", "limit_s", "tasks", "cpus", "mem_mib", "gpus", "user", "role"]
 """The columns of a job log, in the order of a log without a header. The last is optional."""
-MAX_TITLE_LINES = 20
-"""The most lines above the header, other than comments and empty ones."""
 _NUMBERS = COLUMNS[:7]
 _WRITE_HEADER = f"write the header {','.join(COLUMNS[:-1])}, and optionally role"
 
 
 def read_rows(first: str, rest: Iterator[str]) -> Iterator[dict[str, str]]:
     """Yield each record by its columns, with a point in each decimal number. Raises InvalidInput."""
-    try:
-        if re.match(r'\s*"?[\d.+-]+"?\s*,', first):
-            yield from _records(chain([first], rest), COLUMNS, ",", has_header=False)
-        else:
-            names, delimiter = _find_header(chain([first], rest))
-            yield from _records(rest, names, delimiter, has_header=True)
-    except csv.Error as error:
-        raise InvalidInput(f"is not CSV: {error}; close each quote") from None
+    if re.match(r'\s*"?[\d.+-]+"?\s*,', first):
+        yield from _records(chain([first], rest), COLUMNS, ",", has_header=False)
+    else:
+        names, delimiter = _find_header(chain([first], rest))
+        yield from _records(rest, names, delimiter, has_header=True)
 
 
 def _find_header(lines: Iterator[str]) -> tuple[list[str], str]:
     """Return the names of the columns, and the delimiter between them."""
     for line in islice(lines, MAX_TITLE_LINES + 1):
-        for delimiter in ",;\t":
-            names = _as_names(next(csv.reader([line], delimiter=delimiter, skipinitialspace=True)))
+        for delimiter, cells in split_header(line).items():
+            names = _as_names(cells)
             if len(set(names) & set(COLUMNS)) < 2:
                 continue
 
@@ -50,9 +45,9 @@ def _as_names(cells: list[str]) -> list[str]:
 
 def _records(lines: Iterator[str], names: list[str], delimiter: str, *, has_header: bool) -> Iterator[dict[str, str]]:
     needed = max(names.index(column) for column in COLUMNS[:-1]) + 1
-    for cells in csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True):
-        cells = [cell.strip() for cell in cells]
-        if not any(cells) or _as_names(cells) == names[: len(cells)]:  # logs that were joined repeat their header
+    for cells in read_cells(lines, delimiter):
+        cells = [cell.strip() for cell in cells]  # no number or name of a log has blanks, even in quotes
+        if _as_names(cells) == names[: len(cells)]:  # logs that were joined repeat their header
             continue
         if len(cells) < needed or any(cells[len(names) :]):
             expected = f"its header has {len(names)}; correct it" if has_header else f"no header; {_WRITE_HEADER}"

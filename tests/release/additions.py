@@ -9,7 +9,9 @@ import msgspec
 
 from tests.release.promises import OPTIONAL, Interface, owner_of, reachable, without_defaults
 
-GUARDED: dict[str, str] = {}
+GUARDED: dict[str, str] = {
+    "job_client.OutputPlan items {str: [{str: str}]}": "test_a_table_waits_for_the_end_of_an_upgrade",
+}
 """The lines of `new_values` for this release, each with the test which shows that the previous release never gets that
 value. `ADDITIONS` cannot hold a value back, so a new field is usually simpler."""
 

@@ -13,7 +13,7 @@ from mesos_actor.apps.cli.guidance.about import LISTS_ALL
 
 TASK_OPTION_GROUPS = {
     "Common options": "name cpus mem gpus time-limit workdir uri package image env shell interactive terminal dry-run",
-    "Many instances": "instances array each max-running max-failures retries again indexes gang",
+    "Many instances": "instances array each table lines max-running max-failures retries again indexes gang",
     "Output and results": "stdout stderr output-file output-limit notify json",
     "When and where to start": "after start-at hold nice priority role constraint placement exclusive",
     "More about resources": "disk gpu-mem ports resource limit rlimit preemptible revocable revocable-cpus",

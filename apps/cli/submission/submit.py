@@ -146,7 +146,7 @@ def submit(
         after = ["map"]
     """
     words = words or []
-    by_options = bool(line.meta[HAS_DASHES] or given.keywords["each"] or given.keywords["image"])
+    by_options = bool(line.meta[HAS_DASHES] or any(map(given.keywords.get, ("each", "lines", "table", "image"))))
     draft = None
     if by_options:
         draft = _draft_of_options(given, words)

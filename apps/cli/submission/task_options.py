@@ -19,9 +19,11 @@ from mesos_actor.protocol.ids import plain_name
 lazy from mesos_actor.features.job_client.shell.admitting.configuration import literal_words
 lazy from mesos_actor.features.job_client.shell.admitting.own_shell import OwnShell, describe_shell
 lazy from mesos_actor.features.job_client.shell.admitting.own_variables import ALL
+lazy from mesos_actor.features.job_client.shell.sending.sweep_tables import looks_like_table
 lazy from mesos_actor.protocol.validation.limit_text import limit_pairs
-lazy from mesos_actor.protocol.variables import as_typed
+lazy from mesos_actor.protocol.variables import VARIABLE, as_typed
 lazy from mesos_actor.runtime.own_process import umask
+lazy from mesos_actor.runtime.progress import tell
 lazy from mesos_actor.runtime.user_text import read_argument
 
 ITEMS = ":::"
@@ -342,6 +344,15 @@ def batch_from_options(
             "parallel. Without CMD each item is itself a command for /bin/sh.",
         ),
     ] = False,
+    table: Annotated[
+        str | None,
+        Option(
+            metavar="FILE",
+            help="Run CMD once for each row of a CSV or TSV file; - reads standard input. The first line names the "
+            "columns, and a row's cell replaces each {NAME} in CMD.",
+        ),
+    ] = None,
+    lines: Annotated[bool, Option("--lines", help="Like --each, also for lines that look like a table.")] = False,
     indexes: Annotated[
         str,
         Option(
@@ -447,8 +458,11 @@ def batch_from_options(
         container["entrypoint"] = [entrypoint] if entrypoint else []
 
     items = None
-    if each or list(command) == [FROM_INPUT]:
-        command, items = _items([] if list(command) == [FROM_INPUT] else command)
+    has_items = each or lines or list(command) == [FROM_INPUT]
+    if table is not None and (has_items or ITEMS in command):
+        raise BadParameter(f"--table says what to run the command for; leave out --each, --lines, - and {ITEMS}")
+    if has_items:
+        command, items = _items([] if list(command) == [FROM_INPUT] else command, may_be_table=lines)
         if not command:  # each item is a command
             shell = True
             command = [RUN_ITEM]
@@ -506,10 +520,8 @@ def batch_from_options(
         "each": items,
     }
     group |= _without_empty(optional)
-    if mem is not None:
-        group["mem"] = mem
-    if max_failures is not None:
-        group["max_failures"] = max_failures
+    if_given = {"table": table, "mem": mem, "max_failures": max_failures}
+    group |= {field: value for field, value in if_given.items() if value is not None}
     if no_reuse:
         group["reuse_container"] = False
     if workdir is not None:
@@ -588,13 +600,18 @@ def _check_words(command: Sequence[str], shell: bool) -> None:
         )
 
 
-def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
+def _items(words: Sequence[str], *, may_be_table: bool) -> tuple[Sequence[str], list[str]]:
     """Return (command, items) from the words after `--`. Without `:::`, items come from standard input. Raises
-    InvalidInput if there is nothing to run."""
+    InvalidInput if there is nothing to run, or a header would run as an item."""
     command, items = split_items(words)
     if items is None:
         text = read_argument(FROM_INPUT)
         items = item_lines(text) if command else command_lines(text)
+        if command and not may_be_table and looks_like_table(items, command):
+            raise InvalidInput(
+                "--each: standard input looks like a table, whose header would run too; to name its columns as in "
+                "{NAME}, write `--table -` in place of --each; to run every line as it is, write --lines"
+            )
     if not items:
         raise InvalidInput(f"nothing to run: there is no word after {ITEMS}, and no line on standard input")
     return command, items
@@ -604,7 +621,7 @@ def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str)
     """Replace the spec location in the error with the option, or else `word`: the user wrote no keys."""
     name = batch["task"][0]["name"]
     text = str(error).replace(f"task[0] ({name})", word).removeprefix("task[0].")
-    others = {key: key for key in ("array", "shell", "stdout", "stderr", "stop_signal", "gpu_mem")} | {
+    others = {key: key for key in ("array", "table", "shell", "stdout", "stderr", "stop_signal", "gpu_mem")} | {
         "output_file": "output_files",
         "gpus": "gpu_model",
     }
@@ -635,4 +652,6 @@ def _variable(text: str) -> tuple[str, str]:
     name, _, value = text.partition("=")
     if not name:
         raise BadParameter(f"--env {text}: write NAME=VALUE, or NAME")
-    return name, value
+    if VARIABLE.search(value):
+        tell(f"--env {name}: the task gets {{{{ … }}}} as you have typed it; to have it filled, use --key env.{name}=…")
+    return name, literal_words([value])[0]

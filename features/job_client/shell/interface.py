@@ -106,7 +106,7 @@ class Jobs:
             pass_env: The names of this program's variables that the tasks get, as a secret.
             again: A job that this call repeats with corrections. Only its unfinished instances run, or `indexes`.
             options: The keys of a batch file and of its `[[task]]`, such as `mem="4GiB"` or `time_limit="2h"`. `each`
-                takes any items, as their texts. `after` takes `Job` objects, names and numbers.
+                and `table` take any values, as their texts. `after` takes `Job` objects, names and numbers.
 
         Raises:
             InvalidInput: A key or a value is invalid, or the cluster refuses the batch.
@@ -122,6 +122,8 @@ class Jobs:
             keys["each"] = _texts(keys["each"], "each")
             if not keys["each"]:
                 raise InvalidInput("each: there is no item, so there is nothing to run")
+        if isinstance(keys.get("table"), Iterable) and not isinstance(keys["table"], str):
+            keys["table"] = [_cells(row) for row in take_all(keys["table"], "table")]
 
         after = _texts(keys.pop("after", None) or (), "after")
         indexes = None if again is None else keys.pop("indexes", None)
@@ -483,6 +485,12 @@ def _texts(values: Iterable[object], parameter: str) -> list[str]:
     if isinstance(values, str | bytes):  # each character would be taken for a value
         raise InvalidInput(f"{parameter}: give a list, such as [{values!r}]")
     return [value.id if isinstance(value, Job) else str(value) for value in take_all(values, parameter)]
+
+
+def _cells(row: object) -> dict[str, str]:
+    if not isinstance(row, Mapping):
+        raise InvalidInput('table: give the path of a file, or a dictionary for each row: [{"rate": 0.1, "seed": 7}]')
+    return {str(name): str(cell) for name, cell in row.items()}
 
 
 def _indexes_text(indexes: str | Iterable[int | str] | None) -> str | None:

@@ -2,14 +2,15 @@
 
 The placeholders follow Slurm: %a is the instance's index, %4a the index zero-padded to four digits, %A and %j the
 framework id, %x the group name. In addition, %t is the task id, which differs for each attempt. %% is a percent sign.
-With `each`, GNU parallel's placeholders work too.
+With `each`, GNU parallel's placeholders work too. A column of a `table` is `%{NAME}` in a checked spec, so that a
+pattern can be read without the table.
 """
 
 import re
 from collections.abc import Mapping
 from typing import Literal
 
-from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, values_of
+from mesos_actor.features.jobs.specs.placeholders import COLUMN_NAME, PLACEHOLDER, Item, values_of, variables_of
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.messages.values import OutputFile
 
@@ -26,12 +27,25 @@ MAX_NAME_BYTES = 255
 
 _PART = re.compile(r"%(\d{0,2})(.?)", re.DOTALL)
 """A width, and a letter."""
-_ANY_PART = re.compile(f"{_PART.pattern}|{PLACEHOLDER.pattern}", re.DOTALL)
+_ANY_PART = re.compile(rf"%\{{{COLUMN_NAME}\}}|{_PART.pattern}|{PLACEHOLDER.pattern}", re.DOTALL)
+"""A `_PART`; or, without groups, a placeholder for the item or for one of its cells."""
+_UNMARKED_COLUMN = re.compile(rf"%.|(?!\{{#\}})\{{{COLUMN_NAME}\}}", re.DOTALL)
+
+
+def mark_columns(pattern: str, columns: tuple[str, ...]) -> str:
+    """Return the pattern with `%{NAME}` for each `{NAME}` of a table with these columns."""
+    known = variables_of(columns) if columns else {}
+    return _UNMARKED_COLUMN.sub(lambda found: f"%{found[0]}" if found[0] in known else found[0], pattern)
+
+
+def item_placeholders(pattern: str) -> list[str]:
+    """Return the pattern's placeholders for the item and its cells, as they are written there."""
+    return [part[0] for part in _ANY_PART.finditer(pattern) if part[2] is None]
 
 
 def pattern_error(pattern: str, instances: int) -> str | None:
     """Why `pattern` is invalid for this number of instances, or None."""
-    parts = _PART.findall(pattern)
+    parts = [part.groups() for part in _ANY_PART.finditer(pattern) if part[2] is not None]
     for width, letter in parts:
         if (letter != "%" and letter not in LETTERS) or (width and letter != "a"):
             known = ", ".join(f"%{known}" for known in LETTERS)
@@ -40,12 +54,12 @@ def pattern_error(pattern: str, instances: int) -> str | None:
         return f"{pattern!r} names no file"
     if ".." in split_pattern(pattern)[1].split("/"):
         return f"{pattern!r} has '..' after a placeholder; write the path without it"
-    if instances > 1 and OF_EACH.isdisjoint(letter for _, letter in parts) and not PLACEHOLDER.search(pattern):
+    if instances > 1 and OF_EACH.isdisjoint(letter for _, letter in parts) and not item_placeholders(pattern):
         return f"{pattern!r}: {instances} instances would write to one file; put %a, their index, into its name"
     return None
 
 
-def name_values(group: str, index: int, framework_id: str, task_id: str, item: str | None) -> dict[str, str]:
+def name_values(group: str, index: int, framework_id: str, task_id: str, item: Item | None) -> dict[str, str]:
     """Return the `values` of one task for `file_name`."""
     values = {"index": str(index), "framework": framework_id, "task": task_id, "group": group}
     return values if item is None else values | values_of(item, index)
@@ -56,8 +70,8 @@ def file_name(pattern: str, values: Mapping[str, str]) -> str:
 
     def value(part: re.Match[str]) -> str:
         width, letter = part.groups()
-        if letter is None:  # one of GNU parallel's
-            return values.get(part[0], part[0])
+        if letter is None:
+            return values.get(part[0].removeprefix("%"), part[0])
         if letter == "%":
             return "%"
         return values[LETTERS[letter]].zfill(int(width or 0))
@@ -76,7 +90,7 @@ def with_wildcards(pattern: str) -> str:
 
 def result_pattern(pattern: str, values: Mapping[str, str]) -> str:
     """Return an entry of `Command.results`. It keeps the placeholders in which the tasks of an array differ."""
-    if PLACEHOLDER.search(pattern) and "{}" in values:  # tasks with items form no array
+    if item_placeholders(pattern) and "{#}" in values:  # tasks with items form no array
         return file_name(pattern, values).replace("%", "%%")
 
     def value(part: re.Match[str]) -> str:

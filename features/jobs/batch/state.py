@@ -356,7 +356,7 @@ class BatchState(BatchOrder):
         from the last of those."""
         spec = group.spec
         slots = len(bundles)
-        if group.sizer is None or spec.each or bundles.count(bundles[0]) < slots:
+        if group.sizer is None or spec.sweep or bundles.count(bundles[0]) < slots:
             return []
         if group.task_id(1, attempt=0) != f"{spec.name}.1":  # the agent derives ids of that form
             return []

@@ -303,7 +303,7 @@ def _select(parts: Iterable[InstanceRange]) -> Selection:
 
 
 def _item_of(part: InstanceRange, index: int) -> str:
-    return part.group.each[index] if part.group.each else ""
+    return part.group.item_text(index)
 
 
 def _shortened(text: str) -> str:

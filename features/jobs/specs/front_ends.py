@@ -30,7 +30,7 @@ class FrontEnd(NamedTuple):
                 raise InvalidInput(f"{where}{key}: not for {self.name}: {reason}")
 
 
-_OF_A_SWEEP = "array each indexes max_running max_failures"
+_OF_A_SWEEP = "array each table indexes max_running max_failures"
 _FILES = "stdout stderr output_files"
 _ATTENDED = {
     "after hold start_at nice": "only a submitted batch waits in the queue without its program; submit a batch",

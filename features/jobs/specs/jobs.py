@@ -13,7 +13,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from mesos_actor.actors.constraints import PACK, is_one_per_agent
-from mesos_actor.features.jobs.batch.output_names import DISCARD, file_name, name_values, pattern_error
+from mesos_actor.features.jobs.batch.output_names import DISCARD, file_name, mark_columns, name_values, pattern_error
 from mesos_actor.features.jobs.specs.conversion import convert
 from mesos_actor.features.jobs.specs.dependencies import SAME_INDEX, Dependency, parse_dependency
 from mesos_actor.features.jobs.specs.fields import (
@@ -33,15 +33,23 @@ from mesos_actor.features.jobs.specs.mounts import check_mounts, parse_mounts
 from mesos_actor.features.jobs.specs.notify import check_notify, notify_labels
 from mesos_actor.features.jobs.specs.placeholders import (
     ITEM,
-    PLACEHOLDER,
-    VARIABLES,
-    check_supported,
+    Item,
     fill,
     fill_uri,
+    item_text,
+    placeholders_in,
     shell_line,
     values_of,
+    variables_of,
 )
 from mesos_actor.features.jobs.specs.sidecars import GroupShape
+from mesos_actor.features.jobs.specs.sizes import (
+    check_defaults,
+    check_filled_size,
+    check_group_count,
+    check_instance_count,
+    count_items,
+)
 from mesos_actor.features.jobs.specs.task_shape import CarriedFile
 from mesos_actor.features.jobs.specs.templates import RESTART
 from mesos_actor.protocol.durations import duration_ms
@@ -59,6 +67,7 @@ from mesos_actor.protocol.validation.uris import uri_error
 from mesos_actor.protocol.validation.workdirs import workdir_labels
 from mesos_actor.protocol.variables import ESCAPE
 lazy from mesos_actor.features.jobs.specs.services import ServiceSpec
+lazy from mesos_actor.features.jobs.specs.sweep_checks import check_file_placeholders, check_placeholders, check_rows
 
 START_TIMEOUT = "5m"
 """The default of a gang's `start_timeout`."""
@@ -74,8 +83,6 @@ MAX_HANDED_FOLDERS = 2_000
 """The most instances of a batch with `hand_on`. Agents report each folder, and a launch names each that it needs."""
 MAX_MOUNTED_VOLUMES = 100
 """The most volumes that one batch mounts. Its scheduler keeps asking the leader about each."""
-MAX_GROUPS = 100_000
-"""The most task groups a batch may have."""
 _PROGRAM_KEYS = frozenset(("command", "shell"))
 
 
@@ -96,6 +103,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     each: tuple[str, ...] = ()
     """Run one instance per item. The item is in `MESOS_ACTOR_ITEM`, and replaces `{}` and the other
     [placeholders](../work/batches.md#placeholders). If `command` has no placeholder, the item is appended."""
+    table: tuple[dict[str, str], ...] | str | msgspec.UnsetType = msgspec.UNSET
+    """Run one instance per row of a CSV or TSV file of the submitting host, or of a list of rows. Each `{NAME}` is
+    replaced by the row's cell in [that column](../work/sweeps.md#several-parameters-from-a-table)."""
     item_files: dict[str, CarriedFile] = {}
     """The contents of the relative `uris` that have placeholders, by path, as read on the submitting host."""
     indexes: tuple[int | str, ...] | None = None
@@ -168,11 +178,13 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         GroupShape.check(self, where)
         check_name(self.name, where)
         check_range(self.instances, 1, MAX_INSTANCES, f"{where}.instances")
-        if self.array and (self.each or self.gang or self.instances != len(self.all_indexes(where))):
-            raise InvalidInput(f"{where}.array: says which instances there are; leave out instances, each and gang")
+        if self.array and (self.sweep or self.gang or self.instances != len(self.all_indexes(where))):
+            raise InvalidInput(
+                f"{where}.array: says which instances there are; leave out instances, each, table and gang"
+            )
 
         self.chosen(where)
-        self._check_each(where)
+        self._check_sweep(where)
         check_range(self.retries, 0, 1_000, f"{where}.retries")
         check_range(self.max_running, 0, MAX_INSTANCES, f"{where}.max_running")
         if self.max_failures is not None:
@@ -299,43 +311,53 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
                     f"{where}.constraints: a gang cannot have {constraint}; its only relation is hostname:UNIQUE"
                 )
 
-    def _check_each(self, where: str) -> None:
-        if self.each and len(self.each) != self.instances:
-            raise InvalidInput(
-                f"{where}.instances: {self.instances} is not the number of items in `each`, {len(self.each)}; "
-                "leave it out"
-            )
-
-        for item in self.each:
-            check_text(item, f"{where}.each")
-        if not self.each:
+    def _check_sweep(self, where: str) -> None:
+        """Raise InvalidInput for items or rows with which the group's tasks could not start."""
+        if self.table is not msgspec.UNSET:
+            if self.each:
+                raise InvalidInput(f"{where}.table: a group has either items or rows; leave out each")
+            check_rows(self.table, f"{where}.table")
+        if not self.sweep:
             return
 
+        key = "table" if self.table else "each"
+        if len(self.sweep) != self.instances:
+            raise InvalidInput(
+                f"{where}.instances: {self.instances} is not the number of items in `{key}`, {len(self.sweep)}; "
+                "leave it out"
+            )
+        texts = [self.item_text(index) for index in range(self.instances)]
+        for text in texts:
+            check_text(text, f"{where}.{key}")
+
+        filled = (*self.command, *self.env.values(), *self.uris, self.cwd)
+        check_filled_size((*filled, self.stdout, self.stderr, *self.output_files), self.sweep, f"{where}.{key}")
         self._check_filled_items(where)
 
         # A command's size is bounded, and the longest item gives the largest command.
-        longest = max(range(len(self.each)), key=lambda index: len(self.each[index]))
+        longest = texts.index(max(texts, key=len))
         problem = command_error(self.with_item(self.to_command(), longest), "a task")
         if problem:
-            raise InvalidInput(f"{where}.each: {problem}")
+            raise InvalidInput(f"{where}.{key}: {problem}")
 
     def _check_filled_items(self, where: str) -> None:
         """Refuse items that do not suit the arithmetic or the URIs that they are put into."""
         try:
-            _, in_arithmetic = shell_line(self.shell)
+            _, in_arithmetic = shell_line(self.shell, self.columns)
         except InvalidInput as error:
             raise InvalidInput(f"{where}.shell: {error}") from None
         if not in_arithmetic and self.uris == self.common_uris():
             return
 
-        for index, item in enumerate(self.each):
+        for index, item in enumerate(self.sweep):
             values = values_of(item, index)
             if not all(re.fullmatch(r"-?[0-9]+", values[name]) for name in in_arithmetic):
-                raise InvalidInput(f"{where}.shell: $(( )) needs whole numbers; leave out the item {shown(item)}")
-            for uri in self._item_uris(values):
+                text = shown(self.item_text(index))
+                raise InvalidInput(f"{where}.shell: $(( )) needs whole numbers; leave out the item {text}")
+            for uri in self.item_uris(values):
                 problem = uri_error(uri)
                 if problem:
-                    raise InvalidInput(f"{where}.uris: for the item {shown(item)}, {problem}")
+                    raise InvalidInput(f"{where}.uris: for the item {shown(self.item_text(index))}, {problem}")
 
     def _check_outputs(self, where: str) -> None:
         for source, _ in self.fetched_files():
@@ -347,11 +369,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         key = f"{where}.{field}"
         check_text(pattern, key)
 
-        placeholder = PLACEHOLDER.search(pattern)
-        if self.each:
-            check_supported(pattern, key)
-        elif placeholder:
-            raise InvalidInput(f"{key}: {placeholder[0]} needs the items of `each`; write %a for the index")
+        check_file_placeholders(pattern, self.columns, key, is_sweep=bool(self.sweep))
 
         problem = pattern_error(pattern, writers)
         if problem:
@@ -359,65 +377,69 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
                 problem += ", as in: model.pt=out/%a.pt"
             raise InvalidInput(f"{key}: {problem}")
 
-    def check_placeholders(self, where: str) -> None:
-        """Raise InvalidInput for a placeholder that would stay as it is."""
-        replaced = {"command": self.command, "shell": (self.shell,), "uris": self.uris, "cwd": (self.cwd,)}
-        for field, texts in replaced.items():
-            for text in texts:
-                check_supported(text, f"{where}.{field}")
-
-        unreplaced = {"mounts": list(self.mounts)}
-        if self.container:
-            unreplaced["container"] = [self.container.image, *self.container.volumes]
-        for field, tables in (
-            ("init", self.init),
-            ("sidecar", self.sidecar),
-            ("health_check", [self.health_check]),
-            ("readiness_check", [self.readiness_check]),
-        ):
-            unreplaced[field] = [text for table in tables if table for text in (table.shell, *table.command)]
-
-        for field, words in unreplaced.items():
-            found = PLACEHOLDER.search(" ".join(words))
-            if found:
-                raise InvalidInput(f"{where}.{field}: {found[0]} is not replaced there; let a command read ${ITEM}")
-
     def needs(self, role: str) -> Needs:
         needs = GroupShape.needs(self, role)
         if self.exclusive:
             needs = msgspec.structs.replace(needs, constraints=(*needs.constraints, "agent:UNIQUE"))
         return msgspec.structs.replace(needs, together=len(self.chosen()) if self.gang else 1)
 
-    def common_uris(self) -> tuple[str, ...]:
-        return tuple(text for text in self.uris if not (self.each and PLACEHOLDER.search(text)))
+    @property
+    def sweep(self) -> tuple[Item, ...]:
+        """The rows of `table`, or else the items of `each`."""
+        return self.table if isinstance(self.table, tuple) else self.each
 
-    def _item_uris(self, values: Mapping[str, str]) -> Iterator[Uri]:
-        for text in filter(PLACEHOLDER.search, self.uris):
-            carried = self.item_files.get(fill(text, values))
-            yield carried.to_uri() if carried else fill_uri(text, values)
+    @property
+    def columns(self) -> tuple[str, ...]:
+        """The names in the header of `table`."""
+        return tuple(self.table[0]) if isinstance(self.table, tuple) and self.table else ()
+
+    def cells(self, index: int) -> Sequence[str]:
+        """The item of this index, or the cells of its row."""
+        if not self.sweep:
+            return ()
+        item = self.sweep[index]
+        return [item] if isinstance(item, str) else list(item.values())
+
+    def item_text(self, index: int) -> str:
+        """The item or the row of this index, as people read it; empty if the group has neither."""
+        return item_text(self.sweep[index]) if self.sweep else ""
+
+    def common_uris(self) -> tuple[str, ...]:
+        return tuple(text for text in self.uris if not (self.sweep and placeholders_in(text, self.columns)))
+
+    def item_uris(self, values: Mapping[str, str]) -> Iterator[Uri]:
+        """Yield those of `uris` that have placeholders, for the instance with these values."""
+        for text in self.uris:
+            if placeholders_in(text, self.columns):
+                carried = self.item_files.get(fill(text, values))
+                yield carried.to_uri() if carried else fill_uri(text, values)
 
     def with_item(self, command: Command, index: int) -> Command:
         """The command of the instance of this index."""
-        if not self.each:
+        if not self.sweep:
             return command
 
-        plain = values_of(self.each[index], index)
+        plain = values_of(self.sweep[index], index)
         values = plain
+        whole = self.item_text(index)
         if command.expands:  # the agent must not take a part of the item for a variable
             values = {name: value.replace("{{", ESCAPE) for name, value in plain.items()}
+            whole = whole.replace("{{", ESCAPE)
 
+        columns = self.columns
         argv = command.argv
         if self.shell:
-            line, _ = shell_line(self.shell)
+            line, _ = shell_line(self.shell, columns)
             argv = (*argv[:-1], line)
-        elif any(map(PLACEHOLDER.search, argv)):
+        elif self.table or any(map(placeholders_in, argv)):
             argv = tuple(fill(word, values) for word in argv)
         elif argv:
-            argv = (*argv, values["{}"])
+            argv = (*argv, whole)
 
-        env = command.env | {name: fill(text, values) for name, text in self.env.items() if PLACEHOLDER.search(text)}
-        env |= {VARIABLES[name]: values[name] for name in ("{}", *PLACEHOLDER.findall(self.shell))}
-        uris = (*command.uris, *self._item_uris(plain))
+        varying = {name: text for name, text in self.env.items() if placeholders_in(text, columns)}
+        env = command.env | {name: fill(text, values) for name, text in varying.items()} | {ITEM: whole}
+        env |= {variables_of(columns)[name]: values[name] for name in placeholders_in(self.shell, columns)}
+        uris = (*command.uris, *self.item_uris(plain))
         return msgspec.structs.replace(command, argv=argv, env=env, uris=uris, cwd=fill(command.cwd, plain))
 
     def fetched_files(self) -> list[tuple[str, str]]:
@@ -427,7 +449,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             path, _, target = text.partition("=")
             source = path
             if self.cwd and not path.startswith("/"):
-                source = f"{self.cwd.replace('%', '%%')}/{path}"
+                source = f"{mark_columns(self.cwd.replace('%', '%%'), self.columns)}/{path}"
             files.append((source.rstrip("/"), (target or path).rstrip("/")))
         return files
 
@@ -445,7 +467,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def name_values(self, index: int, framework_id: str, task_id: str) -> dict[str, str]:
         """Return what the patterns of output files stand for in one task."""
-        return name_values(self.name, index, framework_id, task_id, self.each[index] if self.each else None)
+        return name_values(self.name, index, framework_id, task_id, self.sweep[index] if self.sweep else None)
 
     def output_paths(self, where: str) -> Iterator[tuple[str, int, str]]:
         """Yield the key, the index and the path of each output file, with `%j` left in it. Raises InvalidInput."""
@@ -472,10 +494,10 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
                 yield field, index, re.sub(r"/(\.?/)+", "/", path)
 
     def which(self, index: int) -> str:
-        """` ('ITEM')`, truncated, to identify an instance in messages; empty without `each`."""
-        if not self.each:
+        """` ('ITEM')`, truncated, to identify an instance in messages; empty without `each` and `table`."""
+        if not self.sweep:
             return ""
-        return f" ({shown(self.each[index])})"
+        return f" ({shown(self.item_text(index))})"
 
     def all_indexes(self, where: str = "task") -> Sequence[int]:
         """The indexes of its instances, ascending. Raises InvalidInput."""
@@ -599,17 +621,11 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         problem = self.output_marker and id_error(self.output_marker)
         if problem:
             raise InvalidInput(f"output_marker: {problem}; leave it out")
-        if not 1 <= len(self.task) <= MAX_GROUPS:
-            raise InvalidInput(
-                f"task: a batch has from 1 to {MAX_GROUPS} groups of tasks, and this batch has {len(self.task)}"
-            )
+        check_group_count(len(self.task))
+        # A number that is invalid by itself gets its group's own error.
+        check_instance_count(sum(group.instances for group in self.task if 0 < group.instances <= MAX_INSTANCES))
 
         self._check_groups()
-        instances = sum(group.instances for group in self.task)
-        if instances > MAX_INSTANCES:
-            raise InvalidInput(
-                f"task: a batch has at most {MAX_INSTANCES} instances, and this batch has {instances}; split it"
-            )
         if (folders := sum(group.instances for group in self.task if group.hand_on)) > MAX_HANDED_FOLDERS:
             raise InvalidInput(
                 f"task: at most {MAX_HANDED_FOLDERS:,} instances of a batch can hand on files, and this batch has "
@@ -671,8 +687,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             check_plain(group.name, f"task[{number}]")
             where = f"task[{number}] ({group.name})"
             group.check_ports(where)
-            if group.each:
-                group.check_placeholders(where)
+            if group.sweep:
+                check_placeholders(group, group.columns, group.mounts, where)
 
             for field, index, path in group.output_paths(where):
                 writer = _Writer(group, index, field)
@@ -746,10 +762,12 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 def with_defaults(batch: Any) -> Any:
-    """Return a parsed, unvalidated batch whose `defaults` are written into its groups. Raises InvalidInput."""
-    if not (
-        isinstance(batch, dict) and isinstance(batch.get("defaults"), dict) and isinstance(batch.get("task"), list)
-    ):
+    """Return a parsed, unvalidated batch whose `defaults` are written into its groups. Raises InvalidInput, also for a
+    batch that is too large to be looked at."""
+    if not (isinstance(batch, dict) and isinstance(batch.get("task"), list) and batch["task"]):
+        return batch
+    check_group_count(len(batch["task"]))
+    if not isinstance(batch.get("defaults"), dict):
         return batch
 
     defaults = batch["defaults"]
@@ -760,7 +778,9 @@ def with_defaults(batch: Any) -> Any:
     except InvalidInput as error:
         raise InvalidInput(f"defaults.{error}") from None
 
+    check_defaults(defaults, batch["task"])
     groups = [_merged(defaults, group) for group in batch["task"]]
+    check_instance_count(sum(map(count_items, groups)))
     return {key: value for key, value in batch.items() if key != "defaults"} | {"task": groups}
 
 
@@ -776,15 +796,28 @@ def batch_spec(data: Any) -> BatchSpec:
     """Build and validate a batch spec from parsed TOML or JSON. Raises InvalidInput."""
     spec = convert(with_defaults(data), BatchSpec)
     groups = []
+    listed = 0
     for number, group in enumerate(spec.task):
-        if group.instances == 1:  # the default, so `each` or `array` may say how many there are
-            items = group.each or group.all_indexes(f"task[{number}] ({group.name})")
+        if group.instances == 1:  # the default, so `each`, `table` or `array` may say how many there are
+            items = group.sweep or group.all_indexes(f"task[{number}] ({group.name})")
             group = msgspec.structs.replace(group, instances=len(items))
-        groups.append(_with_master_port(group))
+            listed += len(items)
+            check_instance_count(listed)  # a short `array` stands for many numbers
+        groups.append(_with_marked_columns(_with_master_port(group)))
 
     spec = msgspec.structs.replace(spec, task=tuple(groups))
     spec.check()
     return spec
+
+
+def _with_marked_columns(group: TaskSpec) -> TaskSpec:
+    """Write the columns in the names of output files as `output_names` reads them."""
+    if not group.columns:
+        return group
+    stdout, stderr, *files = (
+        mark_columns(pattern, group.columns) for pattern in (group.stdout, group.stderr, *group.output_files)
+    )
+    return msgspec.structs.replace(group, stdout=stdout, stderr=stderr, output_files=tuple(files))
 
 
 def _with_master_port(group: TaskSpec) -> TaskSpec:

@@ -21,6 +21,11 @@ def are_addresses(text: str) -> bool:
     return len(addresses) <= MAX_RECIPIENTS and all(re.fullmatch(_ADDRESS, address, re.ASCII) for address in addresses)
 
 
+def without_blanks(text: str) -> str:
+    """Return a list that a user has written as the cluster stores it, without blanks around its commas."""
+    return ",".join(address.strip() for address in text.split(","))
+
+
 def check_notify(text: str) -> None:
     """Raise InvalidInput unless the text is empty, or a list of addresses."""
     if text and not are_addresses(text):

@@ -65,6 +65,7 @@ EXAMPLES = {
     "array": '"1000-1100:5"',
     "output_files": '["model.pt=out/%a.pt"]',
     "each": '["a.csv", "b.csv"]',
+    "table": '[{ rate = "0.1", seed = "7" }, { rate = "0.5", seed = "8" }]',
     "indexes": '[3, "10-19"]',
     "task.after": '["map"]',
     "retries": "2",

@@ -1,6 +1,8 @@
 """`apply` tells a file's kind from its keys, and refuses what does not fit before it asks the cluster."""
 
 import io
+import json
+import subprocess
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -99,6 +101,12 @@ def _filled(path: Path, line: str, value: str) -> dict[str, Any]:
         ("command = ['echo', '{{ var.x }}']", "a; b", {"command": ["echo", "a; b"]}),
         ("shell = 'run {{ var.x }} {{ port.0 }}'", "app:1.4", {"shell": "run app:1.4 {{ port.0 }}"}),
         ("template = [{text = '{{ var.x }}'}]", "{% x", {"template": [{"text": '{{ "{" }}% x'}]}),
+        ("stdout = '%a-{{ var.x }}'", "top5%acc=1", {"stdout": "%a-top5%%acc=1"}),
+        ("stderr = '{{ var.x }}'", "%j", {"stderr": "%%j"}),
+        ("output_files = ['a={{ var.x }}']", "lr=5%", {"output_files": ["a=lr=5%%"]}),
+        ("output_files = ['{{ var.x }}.pt']", "top5%acc", {"output_files": ["top5%%acc.pt"]}),
+        ("labels.stdout = '{{ var.x }}'", "5%", {"labels": {"stdout": "5%"}}),
+        ("mounts = ['{{ var.x }}']", "a:b", {"mounts": ["a:b"]}),
         ("instances = '{{ var.x | int }}'", "3", {"instances": 3}),
         ("cpus = '{{ var.x | float }}'", "0.5", {"cpus": 0.5}),
     ],
@@ -113,6 +121,11 @@ def test_a_variable_stays_one_value(tmp_path: Path, line: str, value: str, fille
         ("role = '{{ var.y }}'", "", "web.toml:2: role: var.y has no value"),
         ("shell = 'run {{ var.x }}'", "a; b", "one plain word"),
         ("command = ['sh', '-c', 'run {{ var.x }}']", "$(b)", "one plain word"),
+        ("output_files = ['{{ var.x }}.pt']", "lr=0.1", "would divide PATH=TARGET"),
+        ("stdout = '{{ var.x }}'", "a{}", "{} stands for an item"),
+        ("uris = ['/data/{{ var.x }}']", "a#extract", "would divide the entry"),
+        ("container.volumes = ['{{ var.x }}:/data']", "/a:/b", "would divide the entry"),
+        ("task = [{table = 'a.csv', env.A = '{{ var.x }}'}]", "{rate}", "would take '{rate}' for a column"),
         ("instances = '{{ var.x | int }}'", "many", "'many' is no int"),
         ("cpus = '{{ var.x | float }}'", "nan", "'nan' is no float"),
         ("role = 'a{{ var.x | int }}'", "1", "only for a key's whole value"),
@@ -121,6 +134,38 @@ def test_a_variable_stays_one_value(tmp_path: Path, line: str, value: str, fille
 def test_a_variable_that_does_not_fit_is_refused(tmp_path: Path, line: str, value: str, said: str) -> None:
     with pytest.raises(InvalidInput, match=said):
         _filled(tmp_path / "web.toml", line, value)
+
+
+@pytest.mark.parametrize(
+    ("line", "printed"),
+    [
+        ("printf '<%s>' @ b", "<><b>"),
+        ("""printf '<%s>' "@" '@' "a@" a@ "it's" @""", "<><><a><a><it's><>"),
+        ("""printf '<%s>' "$(printf '[%s]' @ b)" """, "<[][b]>"),
+        ("cat <<A; cat <<'B'\n<@>\nA\n<@>\nB", "<>\n<>\n"),
+    ],
+)
+def test_an_empty_variable_stays_a_word_of_the_shell(tmp_path: Path, line: str, printed: str) -> None:
+    written = json.dumps(line.replace("@", "{{ var.x }}"))
+    filled = _filled(tmp_path / "web.toml", f"shell = {written}\ncommand = ['sh', '-c', {written}]", "")
+
+    assert filled["command"][2] == filled["shell"]
+    assert subprocess.check_output(filled["command"], text=True) == printed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "command", ["submit job.toml", "submit --again 0 job.toml", "sim job.toml", "what-if log.csv --pool job.toml"]
+)
+def test_other_commands_fill_a_files_variables_too(tmp_path, monkeypatch, capsys, command: str) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "log.csv").write_text("0,1,1,1,1,64,0,ada\n")
+    (tmp_path / "job.toml").write_text(BATCH + "retries = '{{ var.x | int }}'")
+
+    for options, said in (("", "var.x has no value"), ("--var x=many", "'many' is no int")):
+        with pytest.raises(SystemExit, match="2"):
+            app.run([*command.split(), *options.split()])
+        assert said in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import inspect
 import io
+import sys
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
@@ -18,10 +19,12 @@ from mesos_actor.apps.cli.submission.task_options import (
 )
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.admitting import admission, advice
+from mesos_actor.features.job_client.shell.sending.local_files import with_local_files
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Task
+from mesos_actor.protocol.variables import expand
 from tests.features.jobs.batch.batch_states import offer
 
 
@@ -146,6 +149,36 @@ def test_standard_input_has_commands_or_a_spec(
     assert group.each == ("true 1", "false")
     assert group.instances == 2
     assert float(group.cpus) == 0.5
+
+
+def test_lines_that_look_like_a_table_run_only_when_asked_to(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdin", SimpleNamespace(buffer=io.BytesIO(b"rate,seed\n0.1,7\n")))
+    with pytest.raises(InvalidInput, match="looks like a table"):
+        launched("x", each=True)
+
+    sys.stdin.buffer.seek(0)
+    assert [item for _, _, item in commands("x", lines=True)] == ["rate,seed", "0.1,7"]
+
+
+@pytest.mark.parametrize(
+    "value", ["{{ copy }}", "{{ name }}", "{{.State}}", "$PORT0 ${HOST}", '{{ "{{" }}', "{{{ service.db.host }}}", "{}"]
+)
+def test_the_value_of_a_variable_is_no_template(value: str) -> None:
+    (group,) = batch_spec(with_local_files(batch_from_options(["x"], env=[f"A={value}"]))).task
+
+    assert expand(group.to_command().env["A"], {}) == value
+
+
+def test_a_key_puts_the_address_of_a_service_into_a_variable() -> None:
+    (group,) = batch_spec(with_local_files(batch_from_options(["x"], key=["env.A={{ service.db.host }}"]))).task
+
+    assert expand(group.to_command().env["A"], {"service": {"db": {"host": "h"}}}) == "h"
+
+
+def test_a_list_of_addresses_may_have_blanks() -> None:
+    batch = with_local_files(batch_from_options(["x"], notify="a@example.org, b@example.org"))
+
+    assert batch_spec(batch).notify == "a@example.org,b@example.org"
 
 
 def test_only_some_instances_run() -> None:

@@ -178,3 +178,14 @@ def test_a_stored_service_keeps_its_version_until_its_credential_changes(
     until(lambda: shown(PASSWORD) in cluster.cli("logs", "web").out, "the instance has the password")
     assert "unchanged" in cluster.ok("apply", file, "--json")
     check_hidden(cluster)
+
+
+def test_a_typed_password_with_braces_is_hidden_and_arrives_as_typed(cluster: Cluster) -> None:
+    typed = PASSWORD + "{{ copy }}$HOST"
+    job = cluster.ok(
+        "submit", "--cpus", "0.1", "--env", f"DB_PASSWORD={typed}", "--", "printenv", "DB_PASSWORD"
+    ).strip()
+    cluster.ok("wait", job)
+
+    assert cluster.ok("logs", job) == f"{typed}\n"
+    assert PASSWORD not in cluster.ok("show", "--definition", job)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor import Jobs
 from tests.cluster.members import become_member
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 from tests.cluster.real_masters import Masters
@@ -45,13 +46,15 @@ def test_the_guide_works_as_it_is_printed(cluster: Cluster) -> None:
     for language, block in re.findall(r"```(\w+)\n(.*?)```", GUIDE.read_text(), re.DOTALL):
         if language == "python":
             cluster.write_file(block.split()[1], block)
+        if language == "csv":
+            cluster.write_file("runs.csv", block)
 
         for step in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
             command, *shown = step.splitlines()
             printed = " ".join(_type(cluster, command).split())
             assert [line for line in shown if " ".join(line.split()) not in printed] == [], printed
             typed.append(command)
-    assert len(typed) == 9
+    assert len(typed) == 11
 
 
 def _commit(folder: Path) -> str:
@@ -140,3 +143,51 @@ def test_the_files_of_a_rerun_replace_only_those_of_the_same_job(cluster: Cluste
 
     cluster.ok("wait", job)
     assert [path.read_text()[:4] for path in sorted((cluster.directory / "out").iterdir())] == ["echo", "true"]
+
+
+@pytest.mark.slow
+def test_a_table_is_reported_and_rerun_by_its_rows(cluster: Cluster) -> None:
+    rows = "model;rate\nsmall;0,1\nlarge one;5%a\n"
+    cluster.write_file("runs.csv", rows)
+    file = cluster.write_file(
+        "fit.toml",
+        """
+        name = "fit"
+        [[task]]
+        name = "fit"
+        cpus = 0.1
+        table = "runs.csv"
+        shell = "test {model} != {{ var.fails }} && echo {rate} > loss && echo {model}"
+        stdout = "out/{model}-{{ var.tag }}.log"
+        output_files = ["loss=out/{rate}.txt"]
+        """,
+    )
+    cluster.ok("submit", file, "--var", "fails=small", "--var", "tag=top5%acc")
+    assert "fit.0 ('model=small rate=0,1')" in cluster.cli("wait", "fit").out
+
+    again = ("submit", "--again", "fit", file, "--var", "fails=", "--var", "tag=top5%acc")
+    cluster.write_file("runs.csv", rows.replace("0,1", "0,2"))
+    assert "must have the same items" in cluster.cli(*again).err
+    cluster.write_file("runs.csv", rows)
+    cluster.ok(*again)
+    cluster.ok("wait", "fit")
+
+    assert {path.name: path.read_text() for path in cluster.file("out").glob("[!.]*")} == {
+        "small-top5%acc.log": "small\n",
+        "large one-top5%acc.log": "large one\n",
+        "0,1.txt": "0,1\n",
+        "5%a.txt": "5%a\n",
+    }
+
+
+@pytest.mark.slow
+def test_python_submits_rows_and_a_rerun_needs_no_table(cluster: Cluster) -> None:
+    jobs = Jobs(cluster.masters, key_dir=cluster.key_dir)
+    rows = ({"rate": rate, "needs": cluster.file(name)} for rate, name in ((0.1, "."), (2, "later")))
+    job = jobs.submit("test -e {needs} && echo {rate}", table=rows, cpus=0.1)
+    (failure,) = job.wait(LIMIT_S).failures
+    assert failure.examples[0].item.startswith("rate=2 needs=")
+
+    cluster.file("later").touch()
+    assert job.rerun().wait(LIMIT_S).state == "finished"
+    assert job.logs(1) == "2\n"

@@ -73,6 +73,7 @@ class Lab:
         self.cluster.write_file("code/tqdm.py", "ORIGIN = 'workdir'")
         self.cluster.write_file("words", "pear")
         self.cluster.write_file("settings.env", "FROM_FILE=read")
+        self.cluster.write_file("runs.csv", "rate,seed\n0.1,7\n")
         self.cluster.write_file("night.sh", "#SBATCH -c 4")
         self.shared.chmod(0o777)
         write_wheel(self.shared)

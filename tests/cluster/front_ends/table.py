@@ -277,6 +277,7 @@ SCENES = {
             prints("indexes", [1], "echo $MESOS_ACTOR_INDEX", "1"),
         ]
     ),
+    "table": Scene([prints("table", "runs.csv", "echo {seed}", "7")]),
     "array": Scene(
         [
             prints("array", "5-7", "echo $MESOS_ACTOR_INDEX", "5"),

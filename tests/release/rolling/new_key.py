@@ -10,11 +10,11 @@ from mesos_actor.protocol import releases
 from tests.release.promises import reachable
 
 NAME = "with-new-key"
-KEYS: dict[str, Any] = {}
+KEYS: dict[str, Any] = {"table": [{"word": "done"}]}
 """One new key with a value, such as `{"umask": "027"}`."""
 OPTIONS: tuple[str, ...] = ()
 """The same as options of `run`, if it has such an option."""
-LINE = "echo done"
+LINE = "echo {word}"
 """The job's command. It prints `done` only if the key has had its effect."""
 NOT_TRIED: set[str] = set()
 """The new keys that no user writes, or that no batch can have. Each needs a test of its own."""

@@ -97,6 +97,7 @@ def _texts_of(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     yield "shell", table.get("shell", "")
     for key in ("command", "each"):
         yield from ((key, text) for text in table.get(key, ()) if isinstance(text, str))
+    yield from (("table", cell) for row in table.get("table", ()) for cell in row.values())
     yield from ((f"env.{name}", str(value)) for name, value in table.get("env", {}).items())
 
 

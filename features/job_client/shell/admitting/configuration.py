@@ -9,6 +9,7 @@ from typing import Any
 
 lazy from jinja2 import TemplateSyntaxError, meta
 
+from mesos_actor.features.jobs.specs.notify import without_blanks
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.variables import ADVICE, VARIABLE, as_typed, escaped
 lazy from mesos_actor.features.job_client.shell.admitting.env_files import read_env_files, read_short_text
@@ -21,6 +22,7 @@ _EARLIEST_START_S = 10**8
 """A smaller `start_at`, such as 2200 or 20300131, is meant as something else than a Unix time."""
 _ONE_OF_ENV = re.compile(r"""\benv(?:\.get\(["']|\[["']|\.)(\w+)""").findall
 _ALL_OF_ENV = re.compile(r"\{[{%][^{}]{0,300}?\benv\b(?!\[[\"']|\.(?!items\b|keys\b|values\b))").search
+_IS_SHELL = re.compile(r"(.*/)?([a-z]{0,3}sh|su|runuser|flock)").fullmatch
 _BEFORE_A_SCRIPT = re.compile(r"-[a-z]*c[a-z]*").fullmatch
 
 
@@ -29,6 +31,8 @@ def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
     `hidden_env`, and each template's `source` as `text`. Raises InvalidInput, which begins with the key."""
     done = dict(table)
     _check_start_at(done.get("start_at"))
+    if isinstance(done.get("notify"), str):
+        done["notify"] = without_blanks(done["notify"])
     paths = [done["env_file"]] if isinstance(done.get("env_file"), str) else done.get("env_file")
     has_valid_env = isinstance(done.get("env", {}), dict)
     if has_valid_env and isinstance(paths, list) and all(isinstance(path, str) for path in paths):
@@ -119,9 +123,6 @@ def literal_words(words: Sequence[str]) -> list[str]:
 
 def start_of_script(words: Sequence[Any]) -> int:
     """Return the position of the first word that a shell reads; behind the end if there is none."""
-    options = (at for at, word in enumerate(words) if _BEFORE_A_SCRIPT(str(word)) and _has_shell(words[:at]))
+    shell = next((at for at, word in enumerate(words) if _IS_SHELL(str(word))), len(words))
+    options = (at for at in range(shell + 1, len(words)) if _BEFORE_A_SCRIPT(str(words[at])))
     return next(options, len(words)) + 1
-
-
-def _has_shell(words: Sequence[Any]) -> bool:
-    return any(re.fullmatch(r"(.*/)?([a-z]{0,3}sh|su|runuser|flock)", str(word)) for word in words)

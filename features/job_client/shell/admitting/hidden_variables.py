@@ -12,13 +12,13 @@ from typing import Any
 from mesos_actor.features.job_client.shell.admitting.configuration import read_by_template, with_env_files
 from mesos_actor.features.job_client.shell_variables import looks_like_credential
 from mesos_actor.features.jobs.specs.fields import TABLES_WITH_WORKDIRS, tables_in
-from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER
+from mesos_actor.features.jobs.specs.placeholders import ANY_PLACEHOLDER, PLACEHOLDER
 from mesos_actor.protocol import passed_variables
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId, Role
 from mesos_actor.protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValue
 from mesos_actor.protocol.passed_variables import LASTING_PREFIX, OF_A_FILE
-from mesos_actor.protocol.variables import VARIABLE
+from mesos_actor.protocol.variables import VARIABLE, unescaped
 from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.connection import Connection
 
@@ -44,17 +44,23 @@ def with_credentials_marked(job: Table, find_stored: Callable[[], Sequence[objec
 
 def _find_credentials(table: Table) -> set[str]:
     """Return the credentials in a table's `env`, except those that the cluster must read or complete."""
+    placeholder = ANY_PLACEHOLDER if table.get("table") else PLACEHOLDER
     names = [
         name
         for name, value in table.get("env", {}).items()
-        if looks_like_credential(name, value)
+        if looks_like_credential(name, unescaped(value))
         and not name.startswith("MESOS_ACTOR_")
-        and not (VARIABLE.search(value) or PLACEHOLDER.search(value))
+        and not (_has_variable(value) or placeholder.search(value))
     ]
     read = {(table.get(key) or {}).get("port") for key in ("health_check", "readiness_check")}
     for template in table.get("template", ()) if names else ():
         read |= read_by_template(template.get("text", ""), names)
     return set(names) - read
+
+
+def _has_variable(value: str) -> bool:
+    """Whether an agent must complete the value. An escape only stands for text."""
+    return any(found[0] == unescaped(found[0]) for found in VARIABLE.finditer(value))
 
 
 def hide(cluster: Connection, job: Table, *, batch_secret: str, owners_job: str, dry_run: bool) -> Table:
@@ -79,7 +85,7 @@ def hide(cluster: Connection, job: Table, *, batch_secret: str, owners_job: str,
 
     def with_secret(table: Table) -> Table:
         env = dict(table.get("env", {}))
-        values = {name: env.pop(name) for name in sorted(table["hidden_env"]) if name in env}
+        values = {name: unescaped(env.pop(name)) for name in sorted(table["hidden_env"]) if name in env}
         if not values:
             return table
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from mesos_actor.features.jobs.specs.dependencies import Dependency
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
-from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, fill, values_of
+from mesos_actor.features.jobs.specs.placeholders import fill, placeholders_in, values_of
 from mesos_actor.protocol.errors import InvalidInput
 
 _STDIN = "/dev/stdin"
@@ -126,6 +126,9 @@ def _local_files(table: Mapping[str, Any]) -> Iterator[str]:
         # An absolute URI is read by the agent, when the task starts.
         yield from (path for path in paths if key != "uris" or not path.startswith("/"))
 
+    if isinstance(table.get("table"), str):
+        yield table["table"]
+
     for key in ("task", "init", "sidecar", "template"):
         for inner in table.get(key, ()):
             yield from _local_files(inner)
@@ -135,14 +138,13 @@ def _inputs_of(group: TaskSpec) -> Iterator[_Input]:
     """What the instances may read when they run, also those that `indexes` leaves out this time."""
     words = _command_words(group)
     words += [uri.removeprefix("file://").partition("#")[0] for uri in group.uris]
-    varying = [word for word in words if PLACEHOLDER.search(group.cwd + word) or _INDEX.search(word)]
+    varying = [word for word in words if placeholders_in(group.cwd + word, group.columns) or _INDEX.search(word)]
     yield from _named_files(words, group.cwd)
 
     for index in group.all_indexes():
-        values = values_of(group.each[index], index) if group.each else {}
+        values = values_of(group.sweep[index], index) if group.sweep else {}
         own_words = [fill(_INDEX.sub(str(index), word), values) for word in varying]
-        if group.each:
-            item = group.each[index]
+        for item in group.cells(index):
             yield _Input(item)  # items usually come from this directory, whatever the task's is
             own_words += [item, *_script_words(item, group.cwd)]
         yield from _named_files(own_words, fill(group.cwd, values))

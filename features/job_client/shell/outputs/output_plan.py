@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
@@ -12,11 +13,12 @@ from mesos_actor.features.job_client.shell.outputs.partial_copies import (
 )
 from mesos_actor.features.jobs.batch.output_names import (
     DISCARD,
+    item_placeholders,
     pattern_error,
     split_pattern,
 )
 from mesos_actor.features.jobs.specs.jobs import BatchSpec
-from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER
+from mesos_actor.features.jobs.specs.placeholders import Item
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.messages.jobs import OUTPUT_LABEL
@@ -29,7 +31,7 @@ its job's label names.
 """
 MAX_LABEL_ITEMS_BYTES = 4_096
 """The largest size of the items of `each` that a batch's label holds. Larger items are stored in the markers."""
-Items = dict[str, tuple[str, ...]]
+Items = dict[str, tuple[Item, ...]]
 
 
 class GroupOutput(NamedTuple):
@@ -78,8 +80,8 @@ def make_plan(spec: BatchSpec) -> OutputPlan:
 
         if group.output_files:
             fetched[group.name] = group.fetched_files()
-        if PLACEHOLDER.search(str((group.stdout, group.stderr, group.fetched_files()))):
-            items[group.name] = group.each
+        if any(map(item_placeholders, chain((group.stdout, group.stderr), *group.fetched_files()))):
+            items[group.name] = group.sweep
     return OutputPlan(f"{PREFIX}{new_id()}", groups, fetched, items)
 
 

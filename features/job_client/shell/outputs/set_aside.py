@@ -18,8 +18,7 @@ from itertools import count
 from pathlib import Path
 
 from mesos_actor.features.job_client.shell.outputs.partial_copies import PREFIX
-from mesos_actor.features.jobs.batch.output_names import MAX_NAME_BYTES, REPLACED, with_wildcards
-from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER
+from mesos_actor.features.jobs.batch.output_names import MAX_NAME_BYTES, REPLACED, item_placeholders, with_wildcards
 from mesos_actor.protocol.direct_output import MAX_NOTE_BYTES, parse_note
 from mesos_actor.runtime.progress import tell
 
@@ -149,7 +148,7 @@ def may_be_named_by(pattern: str, path: str) -> bool:
     """Whether the pattern of an output file may give this path for some task."""
     pattern = os.path.normpath(pattern)
     path = os.path.normpath(path)
-    if pattern.count("/") != path.count("/") and not PLACEHOLDER.search(pattern):  # only an item can have a slash
+    if pattern.count("/") != path.count("/") and not item_placeholders(pattern):  # only an item can have a slash
         return False
     return fnmatch.fnmatchcase(path, with_wildcards(glob.escape(pattern)))
 

@@ -7,21 +7,31 @@ part of the task. A larger one is only named here, and `workdirs` sends it to th
 import base64
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 lazy import hashlib
 lazy import tempfile
 
+import msgspec
+
 from mesos_actor.features.job_client.shell.admitting.configuration import with_configuration
 from mesos_actor.features.jobs.specs.fields import check_text
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec, with_defaults
-from mesos_actor.features.jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
+from mesos_actor.features.jobs.specs.placeholders import Item, check_supported, fill, placeholders_in, values_of
+from mesos_actor.features.jobs.specs.sizes import (
+    MAX_EXPANDED_BYTES,
+    check_filled_size,
+    check_instance_count,
+    count_items,
+    size_of,
+)
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.runtime.progress import tell
 lazy from mesos_actor.features.job_client.shell.admitting.overwrites import refuse_overwritten_inputs
 lazy from mesos_actor.features.job_client.shell.sending.requirements import PYLOCK, names_file, requirements_of
 lazy from mesos_actor.features.job_client.shell.sending.sent_files import SentFile
+lazy from mesos_actor.features.job_client.shell.sending.sweep_tables import read_table
 lazy from mesos_actor.features.jobs.specs.workers import worker_specs
 
 MAX_INLINE_BYTES = 256 << 10
@@ -44,7 +54,9 @@ def with_local_files(spec: Any, where: str = "", workdir: str = "", keeps_times:
         done = with_configuration(dict(spec))
         volume_keys, renamed_files = _sent_volumes(done, keeps_times)
         done |= volume_keys
-        items = [values_of(item, index) for index, item in enumerate(_texts(done, "each"))]
+        if isinstance(done.get("table"), str):
+            done["table"] = _read_rows(done["table"])
+        items = _items_of(done)
         carried = _carried(_texts(done, "uris"), items, keeps_times)
         files = [*carried.get("files", []), *renamed_files]
         if files and isinstance(done.get("files", []), list):
@@ -56,11 +68,51 @@ def with_local_files(spec: Any, where: str = "", workdir: str = "", keeps_times:
         raise InvalidInput(f"{where[1:]}{error}") from None
     for key in ("service", "task", "init", "sidecar"):
         if isinstance(tables := done.get(key), list):
-            done[key] = [
-                with_local_files(table, where and f"{where}{key}[{number}].", workdir, keeps_times)
-                for number, table in enumerate(tables)
-            ]
+            done[key] = _each_with_local_files(tables, key, where, workdir, keeps_times)
     return done
+
+
+def _each_with_local_files(tables: list[Any], key: str, where: str, workdir: str, keeps_times: bool) -> list[Any]:
+    """Many tables may name one file, so this stops as soon as they have grown too large together."""
+    done = []
+    size_bytes = 0
+    items = 0
+    for number, table in enumerate(tables):
+        done.append(with_local_files(table, where and f"{where}{key}[{number}].", workdir, keeps_times))
+        size_bytes += size_of(done[-1]) - size_of(table)
+        if size_bytes > MAX_EXPANDED_BYTES:
+            raise InvalidInput(
+                f"{where[1:]}{key}[{number}]: with this, the local files add more than {MAX_EXPANDED_BYTES >> 20} MiB "
+                "to the job; send shared files as a workdir, or split the job"
+            )
+        items += count_items(done[-1])
+        check_instance_count(items)
+    return done
+
+
+def _read_rows(path: str) -> list[dict[str, str]]:
+    try:
+        return read_table(path)
+    except InvalidInput as error:
+        raise InvalidInput(f"table: {error}") from None
+
+
+def _items_of(table: Mapping[str, Any]) -> Sequence[Item]:
+    """Return the items of `each` or the rows of `table`; none for an invalid value, which the spec's check refuses."""
+    key = "table" if "table" in table else "each"
+    kind: Any = list[dict[str, str]] if key == "table" else list[str]
+    try:
+        items: list[Item] = msgspec.convert(table.get(key, []), kind)
+    except msgspec.ValidationError:
+        return []
+
+    patterns = [table[name] for name in ("stdout", "stderr") if isinstance(table.get(name), str)]
+    check_filled_size([*patterns, *_texts(table, "output_files"), *_texts(table, "uris")], items, key)
+    return items
+
+
+def _values_of_all(items: Sequence[Item]) -> Iterator[dict[str, str]]:
+    return (values_of(item, index) for index, item in enumerate(items))
 
 
 def sends_times(job: Mapping[str, Any]) -> bool:
@@ -87,7 +139,7 @@ def _texts(table: Mapping[str, Any], key: str) -> list[str]:
     return value if isinstance(value, list) and all(isinstance(item, str) for item in value) else []
 
 
-def _absolute_outputs(table: Mapping[str, Any], items: list[dict[str, str]]) -> dict[str, Any]:
+def _absolute_outputs(table: Mapping[str, Any], items: Sequence[Item]) -> dict[str, Any]:
     """Return the keys that name output files, each file with a directory that is the same for all items."""
 
     def absolute(pattern: str, key: str) -> str:
@@ -95,7 +147,7 @@ def _absolute_outputs(table: Mapping[str, Any], items: list[dict[str, str]]) -> 
             return pattern
         directory = str(Path.cwd())
         pattern = pattern.removeprefix("./")
-        paths = [fill(pattern.partition("%")[0], values) for values in items]
+        paths = [fill(pattern.partition("%")[0], values) for values in _values_of_all(items)]
         if any(path.startswith("/") for path in paths):
             if not all(path.startswith("/") for path in paths):
                 raise InvalidInput(f"{key}: only some of the items are absolute paths; write all in the same way")
@@ -143,14 +195,15 @@ def _is_local(uri: str) -> bool:
     return bool(uri) and not uri.startswith("/") and "://" not in uri
 
 
-def _carried(uris: list[str], items: list[dict[str, str]], keeps_times: bool) -> dict[str, Any]:
+def _carried(uris: list[str], items: Sequence[Item], keeps_times: bool) -> dict[str, Any]:
     """Return the keys that hold the local files among `uris`."""
     for uri in uris if items else ():
         check_supported(uri, "uris")
-    varying = [uri for uri in uris if items and PLACEHOLDER.search(uri)]
+    columns = tuple(items[0]) if items and isinstance(items[0], dict) else ()
+    varying = [uri for uri in uris if items and placeholders_in(uri, columns)]
     files = dict[str, Any]()
     size_bytes = 0
-    for values in items if varying else ():
+    for values in _values_of_all(items) if varying else ():
         for path in filter(_is_local, (fill(uri, values) for uri in varying)):
             _check_names([fill(uri, values) for uri in uris])
             if path not in files:

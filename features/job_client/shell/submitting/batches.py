@@ -20,6 +20,7 @@ from mesos_actor.features.jobs.specs.dependencies import SAME_INDEX, parse_depen
 from mesos_actor.features.jobs.specs.fields import archives_in
 from mesos_actor.features.jobs.specs.front_ends import BATCH
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
+from mesos_actor.features.jobs.specs.notify import without_blanks
 from mesos_actor.features.jobs.summary import AGAIN_LABEL, CRON_LABEL
 from mesos_actor.protocol.errors import InvalidInput, MesosActorError
 from mesos_actor.protocol.ids import id_error, id_number
@@ -99,7 +100,7 @@ def with_conditions(cluster: Connection, draft: Draft, conditions: Conditions) -
     if conditions.parent:
         keys["parent"] = _newest_id(cluster, conditions.parent)
     if conditions.notify:
-        keys["notify"] = conditions.notify
+        keys["notify"] = without_blanks(conditions.notify)
 
     if not keys:  # checking a large graph again would take seconds
         return draft

@@ -268,7 +268,7 @@ def _check_same_instances(earlier: BatchSpec, new: BatchSpec) -> None:
 
     aspects: dict[str, list[object]] = {
         "groups and numbers of instances": [list(spec.row().items()) for spec in (earlier, new)],
-        "items": [{group.name: group.each for group in spec.task} for spec in (earlier, new)],
+        "items": [{group.name: group.sweep for group in spec.task} for spec in (earlier, new)],
         "gangs": [{group.name: group.gang for group in spec.task} for spec in (earlier, new)],
         "dependencies among its groups": [spec.dependencies() for spec in (earlier, new)],
     }
@@ -371,7 +371,8 @@ def _needed_files(data: Table, chosen: Selection) -> Iterator[tuple[str, Table]]
             continue
         yield from _files_in(group)
         if group.get("item_files"):
-            items = (values_of(group["each"][index], index) for index in chosen[group["name"]])
+            sweep = group.get("table") or group["each"]
+            items = (values_of(sweep[index], index) for index in chosen[group["name"]])
             paths = {fill(uri, values) for values in items for uri in group["uris"]}
             yield from ((path, file) for path, file in group["item_files"].items() if path in paths)
 

@@ -75,7 +75,7 @@ def test_a_umask_is_octal_and_holds_for_init_steps_too(text: str, umask: int | N
         (_batch(max_failures=1_000_001), r"max_failures: 1000001 is not from 0 to 1000000"),
         (
             {"name": "b", "task": [{"name": name, "command": ["x"], "instances": 600_000} for name in "ab"]},
-            "at most 1000000 instances, and this batch has 1200000; split it",
+            "at most 1000000 instances, and this batch has 1200000 or more; split it",
         ),
         (_batch(instances=-4), r"instances: -4"),
         (_batch(cpus=-1), "cpus"),

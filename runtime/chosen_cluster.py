@@ -22,7 +22,7 @@ CLUSTER_COMMANDS = {
     "ssh-config ssh-proxy status submit tasks top trace uncordon update wait weight what-if why",
     "access": "check off role set show",
     "actors": "list stop",
-    "cron": "apply backfill history list remove resume suspend trigger",
+    "cron": "apply backfill give-up history list remove resume suspend trigger",
     "files": "cat cp delete ls tail",
     "invite": "agent user",
     "keys": "list retire revoke",

@@ -69,7 +69,9 @@ def _count_current_runs(runs: list[Row]) -> str:
 
 def _count_owed(job: Row) -> str:
     count = len(read_owed(job))
-    return f"{count:,}{'+' if job.get('owes_more') else ''}" if count else ""
+    if job.get("owes_more"):
+        return f"{count:,}+"
+    return f"{count:,}" if count else ""
 
 
 def _origin(run: Row) -> str:

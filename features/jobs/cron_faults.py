@@ -8,12 +8,12 @@
 from collections.abc import Iterator
 from itertools import islice
 
+from mesos_actor.features.jobs.cron import MAX_QUEUED_RUNS, Cron
 from mesos_actor.features.jobs.cron_owed import OwedTime, has_unlisted_arrears, is_for_schedule, list_arrears
 from mesos_actor.features.jobs.cron_runs import Run
 from mesos_actor.features.jobs.cron_times import times_within
 from mesos_actor.protocol.messages.bounds import MAX_ID_CHARS
 from mesos_actor.protocol.messages.jobs import Fault, FaultKind
-lazy from mesos_actor.features.jobs.cron import MAX_QUEUED_RUNS, Cron
 
 MAX_OVERRUN_S = 3_600
 """A run that holds back a time which is due more than this after its start is a fault. So a nightly job is reported at
@@ -42,8 +42,8 @@ def cron_faults(cron: Cron, now_s: int) -> Iterator[Fault]:
     elif failed := [owed for owed in arrears if owed.state == "failed"]:
         yield _of_arrears(cron, "run-failed", failed)
     elif forgotten_s := cron.arrears.record.forgotten_until_s:
-        period = f"from {cron.schedule.text(cron.arrears.forgotten_since_s)} to {cron.schedule.text(forgotten_s)}"
-        text = f"too many times {period} have failed to list them; run them again, and then give that period up"
+        stretch = f"from {cron.schedule.text(cron.arrears.forgotten_since_s)} to {cron.schedule.text(forgotten_s)}"
+        text = f"too many times {stretch} have failed to list them; run them again, and then give that period up"
         yield Fault("run-failed", text=text)
     elif failures := _open_failures(cron, others):
         yield Fault("run-failed", len(failures), failures[-1].framework_id, _describe(cron, failures[-1]))

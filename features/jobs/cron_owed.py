@@ -14,8 +14,8 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from mesos_actor.features.jobs.cron_runs import Run
+from mesos_actor.features.jobs.cron_state import CronState
 from mesos_actor.features.jobs.cron_times import FinishedRecord, is_scheduled
-lazy from mesos_actor.features.jobs.cron import Cron
 
 MAX_LISTED_ARREARS = 1_000
 """The most times of the arrears that are listed, and the most of their runs that the history spares."""
@@ -39,21 +39,21 @@ class OwedTime(NamedTuple):
     """The run that is to make up for the time, or else the last that has not. None if the history has neither."""
 
 
-def is_for_schedule(cron: Cron, run: Run) -> bool:
+def is_for_schedule(cron: CronState, run: Run) -> bool:
     """Whether the run is for a scheduled time, and not for the moment of a `cron trigger`."""
     if not run.manual or run.backfill_limit or run.scheduled_s in cron.arrears:
         return True
     return is_scheduled(cron.schedule, run.scheduled_s)
 
 
-def is_owing(cron: Cron, run: Run) -> bool:
+def is_owing(cron: CronState, run: Run) -> bool:
     """Whether the run's time stays owed if the run does not finish."""
     if run.is_cancelled or run.replaced_by or run.scheduled_s in cron.finished:
         return False
     return bool(run.backfill_limit) or (cron.spec.timing.overlap == "queue" and is_for_schedule(cron, run))
 
 
-def list_arrears(cron: Cron) -> Iterator[OwedTime]:
+def list_arrears(cron: CronState) -> Iterator[OwedTime]:
     """Yield the oldest times of the arrears, each with its last failure, also if it is being repeated."""
     ended = [run for run in cron.runs.values() if run.outcome and not (run.is_cancelled or run.replaced_by)]
     by_time = {run.scheduled_s: run for run in ended}
@@ -63,14 +63,14 @@ def list_arrears(cron: Cron) -> Iterator[OwedTime]:
         yield OwedTime(time_s, "missed" if run and not (run.framework_id or run.has_failed) else "failed", run)
 
 
-def has_unlisted_arrears(cron: Cron) -> bool:
+def has_unlisted_arrears(cron: CronState) -> bool:
     """Whether the job owes times that `list_arrears` leaves out."""
     return bool(
         cron.arrears.record.forgotten_until_s or next(islice(cron.arrears.since(), MAX_LISTED_ARREARS, None), 0)
     )
 
 
-def list_owed(cron: Cron) -> list[OwedTime]:
+def list_owed(cron: CronState) -> list[OwedTime]:
     """Return the times that wait or run, and the oldest times of the arrears, in order."""
     owed = {entry.time_s: entry for entry in list_arrears(cron)}
     for run in cron.active():

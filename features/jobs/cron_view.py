@@ -6,11 +6,11 @@ import msgspec
 
 from mesos_actor.features.jobs.cron_owed import OwedTime, has_unlisted_arrears, list_owed
 from mesos_actor.features.jobs.cron_runs import Run
+from mesos_actor.features.jobs.cron_state import CronState
 from mesos_actor.protocol.task_state import HELD_BY_RESTORE
-lazy from mesos_actor.features.jobs.cron import Cron
 
 
-def show_cron_job(cron: Cron) -> dict[str, Any]:
+def show_cron_job(cron: CronState) -> dict[str, Any]:
     """Return the settings, the runs and the owed times, oldest first."""
     if cron.is_paused:
         state = HELD_BY_RESTORE if cron.restore.is_held else "suspended"
@@ -34,7 +34,7 @@ def show_cron_job(cron: Cron) -> dict[str, Any]:
     }
 
 
-def _show_run(cron: Cron, run: Run) -> dict[str, Any]:
+def _show_run(cron: CronState, run: Run) -> dict[str, Any]:
     return {
         "run": run.number,
         "scheduled": cron.schedule.text(run.scheduled_s),
@@ -48,7 +48,7 @@ def _show_run(cron: Cron, run: Run) -> dict[str, Any]:
     }
 
 
-def _show_owed_time(cron: Cron, owed: OwedTime) -> dict[str, Any]:
+def _show_owed_time(cron: CronState, owed: OwedTime) -> dict[str, Any]:
     run = owed.run or Run(0, owed.time_s)
     return {
         "scheduled": cron.schedule.text(owed.time_s),

@@ -35,9 +35,9 @@ from mesos_actor.features.job_client.shell.outputs.output_plan import OutputPlan
 from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.mounts import VolumeHomes
 from mesos_actor.features.jobs.batch.records import Leftover
-from mesos_actor.features.jobs.cron import Cursor
 from mesos_actor.features.jobs.cron_owed import Arrears
 from mesos_actor.features.jobs.cron_runs import Run
+from mesos_actor.features.jobs.cron_state import Cursor
 from mesos_actor.features.jobs.cron_times import FinishedRecord
 from mesos_actor.features.jobs.deployed import DeployedRecord
 from mesos_actor.features.jobs.hosting.condensed import CondensedLog

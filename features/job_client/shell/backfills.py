@@ -2,8 +2,9 @@
 
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
+from typing import Any
 from zoneinfo import ZoneInfo
 
 from mesos_actor.features.job_client.shell import jobs
@@ -74,7 +75,7 @@ def give_up(
     return list(answer["given_up"])
 
 
-def read_owed(job: JsonObject) -> list[JsonObject]:
+def read_owed(job: Mapping[str, Any]) -> list[JsonObject]:
     """Return the times that a cron job owes, given its state. A scheduler of release 0.8 knows only those that wait."""
     if "owed" in job:
         return list(job["owed"])

@@ -10,7 +10,7 @@ from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Literal, Unpack, cast
 
-from mesos_actor.features.job_client.shell.backfills import await_backfill, cancel_backfill, start_backfill
+from mesos_actor.features.job_client.shell.backfills import await_backfill, cancel_backfill, give_up, start_backfill
 from mesos_actor.features.job_client.shell.cancelling import await_cancelled, cancel_job, live_attempts
 from mesos_actor.features.job_client.shell.finding.names import find_job, find_numbered_job, resolve
 from mesos_actor.features.job_client.shell.finding.periods import in_all_runs
@@ -157,8 +157,9 @@ class Jobs:
                 the path of a folder of such files, which is always waited for.
             role: The role to use if the definition names none. `*`: your default role.
             wait: Return when every instance of a service runs, or when a batch has finished.
-            force: Go on although teams lose members, or jobs or quotas do not fit; or `prune` removes all jobs.
-            prune: Remove the services and cron jobs of `role` that the folder lacks. Volumes stay.
+            force: Go on although teams lose members, or jobs or quotas do not fit; or `prune` removes all of the
+                folder's jobs.
+            prune: Remove the services and cron jobs that the folder has made in `role`, and now lacks. Volumes stay.
             variables: The value for each `{{ var.NAME }}`.
             again: A batch or a cron job's run that the definition corrects. Only its unfinished instances run.
 
@@ -167,8 +168,8 @@ class Jobs:
 
         Raises:
             InvalidInput: The definition is invalid, or the cluster refuses it.
-            MesosActorError: A service has not come up, a batch has failed, the rest waits for a canary, or the change
-                of teams needs `force`.
+            MesosActorError: A service has not come up, a batch has failed, the rest waits for a canary, the change of
+                teams needs `force`, or somebody else has changed one of the jobs meanwhile.
         """
         deployment = _deployment_of(definition, variables)
         if again is not None:
@@ -198,8 +199,8 @@ class Jobs:
         Args:
             definition: A file, its keys or a folder, as for `apply`.
             role: The role to use if the definition names none. `*`: your default role.
-            force: Plan although `prune` would remove all jobs.
-            prune: Plan the removal of the services and cron jobs of `role` that the folder lacks.
+            force: Plan although `prune` would remove all of the folder's jobs.
+            prune: Plan the removal of the services and cron jobs that the folder has made in `role`, and now lacks.
             variables: The value for each `{{ var.NAME }}`.
 
         Returns:
@@ -237,7 +238,7 @@ class Jobs:
 class Job:
     """A handle to a job with all its reruns, as `Jobs` returns it. A notebook shows its report.
 
-    For a cron job, every method but `cancel` and those of backfills is about its latest run.
+    For a cron job, every method but `cancel` and those of past times is about its latest run.
 
     Example:
         job = Jobs().submit("test {} != b", each=["a", "b"])
@@ -389,9 +390,28 @@ class Job:
         self._check_is_cron_job()
         cancel_backfill(self._cluster, self.id)
 
+    def give_up(
+        self, at: str | date | None = None, *, since: str | date | None = None, until: str | date | None = None
+    ) -> list[str]:
+        """Do without a cron job's queued, failed and missed times, as `mesos-actor cron give-up` does.
+
+        Args:
+            at: One scheduled time, or a day, as for `backfill`.
+            since: The start of a period, in place of `at`.
+            until: The period's last day or time. None: now.
+
+        Returns:
+            The times that were given up, in ISO 8601. Of very many, the first 1,001.
+
+        Raises:
+            InvalidInput: This is no cron job, or it has no such time then.
+        """
+        self._check_is_cron_job()
+        return give_up(self._cluster, self.id, at=at, since=since, until=until)
+
     def _check_is_cron_job(self) -> None:
         if kind_of(self._read_row()) != "cron":
-            raise InvalidInput(f"{self.name} ({self.number}) is no cron job, so it has no times to backfill")
+            raise InvalidInput(f"{self.name} ({self.number}) is no cron job, so it has no scheduled times")
 
     def logs(
         self,

@@ -91,6 +91,7 @@ def test_a_backfill_runs_each_day_until_it_has_finished(jobs: Jobs, shared: Clus
     job = apply(f"test $MESOS_ACTOR_SCHEDULED_TIME = {first}")
     times = job.backfill(since=date(2016, 2, 29), until=date(2020, 2, 29), max_running=2, wait=True)
     assert times == {"added": [first, second], "active": [], "finished": [], "unfinished": [second]}
+    assert job.give_up(since="2016-01-01") == [second]
 
     apply("true")
     said = shared.ok("cron", "backfill", "years", "--since", "2016-01-01", "--until", "2020-12-31", "--wait")

@@ -20,32 +20,25 @@ from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.testing import SimCluster
 from tests.features.history.old_cluster import team_cluster, type_command
-from tests.features.jobs.cron_cluster import outage, outcomes, spec, started
-from tests.features.jobs.job_cluster import ask, instruct, rows, submit
-
-DAY_S = 86_400
-NIGHTLY = "0 3 * * *"
-FAILING = [{"name": "t", "command": ["false"]}]
-
-
-def now_s(sim: SimCluster) -> int:
-    return sim.world.now_us // 1_000_000
-
-
-def last_days(sim: SimCluster, days: int) -> dict[str, int]:
-    return {"since_s": now_s(sim) - days * DAY_S, "until_s": now_s(sim)}
+from tests.features.jobs.cron_cluster import (
+    DAY_S,
+    FAILING,
+    NIGHTLY,
+    advice,
+    batches,
+    last_days,
+    now_s,
+    outage,
+    outcomes,
+    spec,
+    started,
+)
+from tests.features.jobs.job_cluster import ask, instruct, submit
 
 
 def counts(answer: Any) -> tuple[int, ...]:
     """Return how many times a backfill has added, and how many were active and finished."""
     return tuple(len(answer["backfill"][key]) for key in ("added", "active", "finished"))
-
-
-def batches(sim: SimCluster) -> list[Any]:
-    """Return the batches that the cluster has, oldest first."""
-    cluster = sim.leader.cluster
-    known = (*cluster.frameworks.values(), *cluster.removed.values())
-    return sorted((job for job in known if job.job.kind == "batch"), key=lambda job: id_number(job.framework_id))
 
 
 def run_counting(sim: SimCluster, lasts_s: int) -> int:
@@ -55,10 +48,6 @@ def run_counting(sim: SimCluster, lasts_s: int) -> int:
         sim.run(1)
         most = max(most, len(sim.leader.cluster.frameworks) - 1)
     return most
-
-
-def advice(sim: SimCluster) -> dict[str, str]:
-    return {row["kind"]: row["command"].removeprefix("mesos-actor ") for row in rows(sim, "problems")}
 
 
 def refusal(sim: SimCluster, job: FrameworkId, **request: Any) -> str:

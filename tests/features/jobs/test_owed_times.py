@@ -13,9 +13,8 @@ from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import CronTiming
 from mesos_actor.protocol.ids import id_number
 from tests.features.history.old_cluster import team_cluster, type_command
-from tests.features.jobs.cron_cluster import outage, spec, started
+from tests.features.jobs.cron_cluster import FAILING, NIGHTLY, advice, batches, last_days, now_s, outage, spec, started
 from tests.features.jobs.job_cluster import instruct, rows, submit
-from tests.features.jobs.test_backfills import FAILING, NIGHTLY, advice, batches, last_days, now_s
 
 pytestmark = pytest.mark.slow
 
@@ -57,7 +56,8 @@ def test_a_failed_time_stays_owed_until_it_has_finished(event):
 
     instruct(sim, job, "backfill", since_s=first_s, until_s=first_s)
     sim.run(15)
-    assert (owed(sim, job), advice(sim)) == ([], {})
+    assert owed(sim, job) == []
+    assert advice(sim) == {}
 
 
 def test_a_failed_day_of_a_backfill_outlasts_the_next_good_run():
@@ -113,7 +113,8 @@ def test_more_failures_than_can_be_listed_or_kept_are_still_told(monkeypatch):
 
     instruct(sim, job, "giveup", **last_days(sim, 5))
     sim.run(3)
-    assert (advice(sim), instruct(sim, job)["owes_more"]) == ({}, False)
+    assert advice(sim) == {}
+    assert not instruct(sim, job)["owes_more"]
 
 
 @pytest.fixture

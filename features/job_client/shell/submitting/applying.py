@@ -33,7 +33,7 @@ lazy from mesos_actor.features.job_client.shell.submitting.batch_step import Bat
 lazy from mesos_actor.features.job_client.shell.submitting.claims import Superseded
 lazy from mesos_actor.features.job_client.shell.submitting.cluster_files import PoolStep, TeamsStep
 lazy from mesos_actor.features.job_client.shell.submitting.cron_jobs import CronStep
-lazy from mesos_actor.features.job_client.shell.submitting.pruning import find_removals
+lazy from mesos_actor.features.job_client.shell.submitting.pruning import Folder, find_removals
 lazy from mesos_actor.features.job_client.shell.submitting.services import service_steps
 lazy from mesos_actor.features.job_client.shell.submitting.sources import as_label, name_folder
 lazy from mesos_actor.protocol.instructions import Source
@@ -134,8 +134,9 @@ def deploy(cluster: Connection, deployment: Deployment, options: Options) -> Ite
         _check_order(deployment, files)
         _refuse_other_environments(deployment, files, survey, options.role)
     removals: list[Step] = []
-    if options.prune:
-        removals = find_removals(cluster, survey, deployment, folder_name, steps, options)
+    if options.prune and deployment.folder:
+        folder = Folder(deployment.folder, folder_name, {source.path for source in deployment.files})
+        removals = find_removals(cluster, survey, folder, steps, options.role, force=options.force)
 
     survey.read_states([step.job for step in steps if step.job is not None])
     for step in (*steps, *removals):

@@ -1,9 +1,10 @@
 """`apply --prune`: removes the services and cron jobs that a folder has made in a role, and no longer names."""
 
 from abc import abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from mesos_actor.features.job_client.shell import jobs
 from mesos_actor.features.job_client.shell.backfills import describe_times, read_owed
@@ -20,55 +21,60 @@ from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.suggestions import command
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.runtime.progress import tell
-lazy from mesos_actor.features.job_client.shell.submitting.applying import Deployment, Options
 lazy from mesos_actor.protocol.rows import JsonObject
 lazy from mesos_actor.protocol.rows.jobs import Applied, JobRow
 
 
+class Folder(NamedTuple):
+    """The folder of a deployment."""
+
+    path: Path
+    name: str
+    """What the cluster knows it by (sources.py)."""
+    read_files: Collection[Path]
+
+
 def find_removals(
-    cluster: Connection,
-    survey: Survey,
-    deployment: Deployment,
-    folder_name: str,
-    steps: Sequence[Step],
-    options: Options,
+    cluster: Connection, survey: Survey, folder: Folder, steps: Sequence[Step], role: str, *, force: bool
 ) -> list[Step]:
     """Return a step for each job that the folder has made in exactly this role and that no step changes, newest first.
     A service with a parent belongs to that job. Raises InvalidInput if none of the folder's jobs would remain."""
     named = {step.job["framework_id"]: step.job for step in steps if step.job is not None}
-    of_role = [job for job in survey.live_jobs if job["roles"] == [options.role] and submitted_kind(job) in _REMOVALS]
+    of_role = [job for job in survey.live_jobs if job["roles"] == [role] and submitted_kind(job) in _REMOVALS]
     unnamed = [job for job in reversed(of_role) if job["framework_id"] not in named]
     former_folders = {job["labels"].get(FOLDER_LABEL) for job in named.values()}
 
     removals: list[Step] = []
     for job in (job for job in unnamed if PARENT_LABEL not in job["labels"]):
-        folder = job["labels"].get(FOLDER_LABEL)
-        if folder == folder_name:
-            if unread := _find_unread(deployment, job["labels"].get(FILE_LABEL, "")):
+        maker = job["labels"].get(FOLDER_LABEL)
+        if maker == folder.name:
+            if unread := _find_unread(folder, job["labels"].get(FILE_LABEL, "")):
                 _spare(job, f"{unread} looks like its file, and was not read")
             else:
                 removals.append(_REMOVALS[submitted_kind(job)](cluster, job))
-        elif folder in former_folders:  # this folder may have moved, or its jobs are older than their labels
-            _spare(job, f"the folder {folder} has made it" if folder else "no folder is known to have made it")
+        elif maker in former_folders:  # this folder may have moved, or its jobs are older than their labels
+            _spare(job, f"the folder {maker} has made it" if maker else "no folder is known to have made it")
 
     # The same place may hold another application now, as a CI's workspace does.
-    if removals and folder_name not in former_folders and not options.force:
+    if removals and folder.name not in former_folders and not force:
         raise InvalidInput(
-            f"--prune: the folder names none of the jobs that it has made in the role {options.role!r}, so all would "
+            f"--prune: the folder names none of the jobs that it has made in the role {role!r}, so all would "
             f"be removed: {', '.join(step.name for step in removals)}. Check the folder and the role, or add --force"
         )
     return removals
 
 
-def _find_unread(deployment: Deployment, file_name: str) -> Path | None:
+def _find_unread(folder: Folder, file_name: str) -> Path | None:
     """Return a file that seems to be a job's former file under a name or at a place that `apply` does not read."""
-    assert deployment.folder is not None
     name = file_name.casefold()
     stem = Path(name).stem
-    read = {source.path for source in deployment.files}
-    for path in sorted((*deployment.folder.glob("*"), *deployment.folder.glob("*/*"))):
+    for path in sorted((*folder.path.glob("*"), *folder.path.glob("*/*"))):
         found = path.name.casefold().removeprefix(".")
-        if name and path not in read and (found.startswith(name) or found in (f"{stem}.yaml", f"{stem}.yml")):
+        if (
+            name
+            and path not in folder.read_files
+            and (found.startswith(name) or found in (f"{stem}.yaml", f"{stem}.yml"))
+        ):
             return path
     return None
 

@@ -41,6 +41,7 @@ from mesos_actor.features.jobs.batch.records import CHANGES
 from mesos_actor.features.jobs.batch.scheduler import with_changes
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.cron import SCHEDULED_TIME
+from mesos_actor.features.jobs.specs.cron import with_variables
 from mesos_actor.features.jobs.specs.fields import CHANGEABLE_KEYS, archives_in, index_texts, workdirs_in
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, batch_spec
 from mesos_actor.features.jobs.specs.placeholders import fill, values_of
@@ -55,6 +56,7 @@ from mesos_actor.features.jobs.summary import (
 )
 from mesos_actor.features.results.shell.sending import find_workdir
 from mesos_actor.protocol.durations import duration_ms
+from mesos_actor.protocol.environment import TIME_ZONE
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import id_number
 from mesos_actor.protocol.passed_variables import SHELL_LABEL, missing_options
@@ -71,6 +73,7 @@ SETTINGS = frozenset(CHANGEABLE_KEYS) - {"workdir"}
 """The keys, apart from `workdir`, that a rerun may change without a whole new definition."""
 SEND_ANEW = "repeat the job's whole command or file, and add --again"
 """The advice for a rerun that needs its files sent again."""
+_ZONE_NAME = re.compile(r"[A-Za-z][\w+-]*(/[\w+-]+)*", re.ASCII)
 _ISO_TIME = re.compile(r"[0-9]{4}-[0-9T:+Z-]{5,30}")
 
 
@@ -278,11 +281,13 @@ def _check_same_instances(earlier: BatchSpec, new: BatchSpec) -> None:
 
 
 def _with_chosen(data: Table, chosen: Selection, earlier: BatchSpec) -> Table:
-    """Return a whole definition with the instances to run. The run of a cron job keeps its scheduled time."""
+    """Return a whole definition with the instances to run. The run of a cron job keeps its time and its zone."""
     groups = [group | {"indexes": index_texts(chosen.get(group["name"], ()))} for group in data["task"]]
-    scheduled = earlier.task[0].env.get(SCHEDULED_TIME, "")
-    if _ISO_TIME.fullmatch(scheduled):  # another user may have written the earlier definition
-        groups = [group | {"env": group.get("env", {}) | {SCHEDULED_TIME: scheduled}} for group in groups]
+    # Another user may have written the earlier definition, so only values of these forms are taken.
+    forms = {SCHEDULED_TIME: _ISO_TIME, TIME_ZONE: _ZONE_NAME}
+    env = earlier.task[0].env
+    if kept := {name: env[name] for name, form in forms.items() if form.fullmatch(env.get(name, ""))}:
+        groups = [with_variables(group, kept) for group in groups]
     role = earlier.role if data.get("role", "*") == "*" else data["role"]
     return data | {"task": groups, "role": role}
 

@@ -34,7 +34,11 @@ def test_a_groups_own_keys_replace_the_defaults_and_tables_are_merged() -> None:
 def test_a_run_of_a_cron_job_has_its_time_beside_the_default_variables() -> None:
     spec = cron_spec(steps(defaults={"env": {"A": "1"}}, schedule="@daily"))
 
-    assert batch_spec(spec.run_keys({"TIME": "now"})).task[0].env == {"A": "1", "TIME": "now"}
+    assert batch_spec(spec.run_keys({"TIME": "now"})).task[0].env == {
+        "A": "1",
+        "TIME": "now",
+        "MESOS_ACTOR_TIME_ZONE": "UTC",
+    }
 
 
 def test_a_file_among_the_defaults_is_sent_for_each_group(tmp_path, monkeypatch) -> None:

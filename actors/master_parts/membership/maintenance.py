@@ -264,6 +264,9 @@ class Hosts(TermPart):
 
     @after_commit(SetCordon)
     def cordon_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        assert isinstance(operation.command, SetCordon)
+        # The stored cordon may keep an earlier drain or reason, which the event must not credit to this request.
+        requested = operation.command.cordon
         for record in committed.records:
             assert isinstance(record, AgentRecord)
             known = self.cluster.any_agent(record.agent_id)
@@ -276,13 +279,13 @@ class Hosts(TermPart):
                 self._offer_anew(ctx, known)
             else:
                 self.cluster.inactive_agents[record.agent_id] = record
-            if cordon is None:
+            if requested is None:
                 kind = "agent-uncordoned"
-            elif cordon.drain:
+            elif requested.drain:
                 kind = "agent-draining"
             else:
                 kind = "agent-cordoned"
-            reason = f": {cordon.reason}" if cordon and cordon.reason else ""
+            reason = f": {requested.reason}" if requested and requested.reason else ""
             self._report(ctx, kind, f"requested by '{operation.principal}'{reason}", record.agent_id)
         self.registry.answer_done(ctx, operation)
 
